@@ -66,7 +66,9 @@ export class Adder {
   #waitingBytes = 0;
   #request: Request | undefined;
   #isSending = false;
-  /** True while a waiting job has a long id or key that is not checked yet. */
+  /**
+   * True while a waiting job has an id or key so long that the cluster's format must be checked.
+   */
   #hasNewLongName = false;
   /** Why the latest request failed, if it did. */
   #problem: string | undefined;
@@ -168,7 +170,10 @@ export class Adder {
   #isTooLate({ sinceMs, untilMs }: Add, nowMs: number): boolean {
     const waitedMs = nowMs - sinceMs;
     const leftMs = untilMs - nowMs;
-    return waitedMs > leftMs && !this.#durations.admit("add", leftMs, nowMs, waitedMs);
+    const hasHalfItsTime = leftMs >= waitedMs;
+    if (hasHalfItsTime) return false;
+    const isLikelyInTime = this.#durations.admit("add", leftMs, nowMs, waitedMs);
+    return !isLikelyInTime;
   }
 
   /**
@@ -177,6 +182,7 @@ export class Adder {
    * either.
    */
   async #send(batch: readonly Add[]): Promise<readonly Add[]> {
+    // The request lasts until the latest deadline. Adds with an earlier one time out by themselves.
     const untilMs = Math.max(...batch.map((it) => it.untilMs));
     for (const add of batch) {
       if (untilMs - add.untilMs < sameDeadlineMs) add.deadline.cancel();

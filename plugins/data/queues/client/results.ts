@@ -80,7 +80,7 @@ export class Results {
     if (this.#isSendDue) return;
     const { host, signal: stopped } = this.#connection;
     this.#isSendDue = true;
-    await host.barrier();
+    await host.barrier(); // Lets the calls of this turn of the event loop share the request.
     this.#isSendDue = false;
     if (this.#waiters.values().every((it) => it.request !== undefined)) return;
     const waiters = this.#collectWaiters();
@@ -90,25 +90,24 @@ export class Results {
     this.#requests.add(request);
     try {
       const ids = waiters.map((it) => it.id);
-      // A job that was awaited only just now may still be on its way from a session's outbox.
+      // A session's handler may have added a job that has not reached the queue yet. So the primary
+      // does not report a job as unknown while its wait is this fresh.
       const fresh = waiters.filter((it) => host.now() - it.sinceMs < arrivalMs).map((it) => it.id);
       const ends = await this.#connection.request(this.#queue, "wait", { ids, fresh }, { signal });
-      const byId = new Map(ends.map((it) => [it.id, it]));
-      for (const { id, resolve } of waiters) {
-        const end = byId.get(id);
-        if (end !== undefined) resolve(end);
-      }
+      resolveEnded(waiters, ends);
     } catch (error) {
-      const { id } = refusedPart(error);
-      const failed = id === undefined ? waiters : waiters.filter((it) => it.id === id);
-      if (hasTrait(error, "needsOperator")) failed.forEach((it) => it.reject(error));
+      const isPermanent = hasTrait(error, "needsOperator");
+      if (isPermanent) rejectRefused(waiters, error);
       else await host.sleep(retryMs, anySignal(signal, stopped)).catch(() => {});
     }
     this.#requests.delete(request);
     for (const it of waiters) if (it.request === request) it.request = undefined;
     if (stopped.aborted) {
       this.#waiters.forEach((it) => it.reject(new MycnetError("closed", "this node is stopping")));
-    } else if (!signal.aborted) void this.#send();
+      return;
+    }
+    // An aborted request has no waiters left: they have gone, or another request has taken them.
+    if (!signal.aborted) void this.#send();
   }
 
   /**
@@ -119,6 +118,22 @@ export class Results {
     const oldest = isAtLimit ? this.#requests.values().next().value : undefined;
     oldest?.abort.abort();
     return [...this.#waiters].filter((it) => it.request === undefined || it.request === oldest);
+  }
+}
+
+function resolveEnded(waiters: readonly Waiter[], ends: readonly JobEnd[]): void {
+  const byId = new Map(ends.map((it) => [it.id, it]));
+  for (const { id, resolve } of waiters) {
+    const end = byId.get(id);
+    if (end !== undefined) resolve(end);
+  }
+}
+
+/** Fails all waiters of a request, or only those of one job if the policy has refused just that. */
+function rejectRefused(waiters: readonly Waiter[], error: unknown): void {
+  const { id } = refusedPart(error);
+  for (const waiter of waiters) {
+    if (id === undefined || waiter.id === id) waiter.reject(error);
   }
 }
 

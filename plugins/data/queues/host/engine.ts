@@ -41,6 +41,8 @@ const longPollRequests: readonly string[] = ["sync", "wait", "outcomes"];
 /** These requests need not wait for jobs that were committed before them. */
 const unorderedRequests: readonly string[] = ["sync", "outcomes"];
 const addingRequests: readonly string[] = ["add", "submit", "stage"];
+/** The key of the session in which a transaction _stages_ its jobs: keeps them until its commit. */
+const stagedKey = /^(?<queue>[^/]+)\/staged\/[\w.-]+$/;
 
 /** The dependencies of {@linkcode QueueEngine}. */
 export interface EngineDependencies {
@@ -119,7 +121,7 @@ export class QueueEngine implements ShardEngine {
 
   /** Checks a transaction's call, and returns the batch to stage. */
   async admit({ method, caller, key, deadline }: StageContext, batch: JobBatch): Promise<JobBatch> {
-    const [, name] = /^([^/]+)\/staged\/[\w.-]+$/.exec(key) ?? [];
+    const name = stagedKey.exec(key)?.groups?.queue;
     if (method !== "stage" || !name) {
       throw new CallError("invalid_argument", "use tx.queue to add jobs");
     }
@@ -152,9 +154,12 @@ export class QueueEngine implements ShardEngine {
   ): Promise<unknown> | undefined {
     if (unorderedRequests.includes(method)) return undefined;
     const isOwn = ({ key }: PreparedRow): boolean => groupOf(key) === name;
+    // If sessions' outboxes deliver to this queue, they are waited for, except by a delivery
+    // itself.
     const hasSenders = (): boolean =>
       method !== "deliver" && this.#openWithinLimit(name).hasSenders;
     const incoming = this.#shard.incoming.beforeRequest(deadline, isOwn, hasSenders);
+    // A direct add must not take the room for which an outbox waits since the queue was full.
     const hosted = addingRequests.includes(method) ? this.queues.get(name) : undefined;
     if (!hosted?.refusedSenders.areExpected) return incoming;
     const refused = hosted.refusedSenders.letGoFirst(() => hosted.queue.room > 0, deadline() / 2);

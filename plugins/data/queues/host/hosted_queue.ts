@@ -5,6 +5,9 @@
  * transactions, applies its own change, does the timed work that is due, and assigns jobs to
  * workers. It appends all that to the shard's log as one entry, unless that would be large, and
  * only then answers the long polls.
+ *
+ * Jobs also come from other commits. A transaction _stages_ them in a row of this queue, and a
+ * session's handler leaves them in its shard's _outbox_, which delivers them later.
  */
 import {
   type Host,
@@ -43,7 +46,7 @@ const maxSleepMs = 60_000;
 const retryMs = 250;
 /** The time for an outbox's first delivery to a queue that is up, in ms. */
 const firstDeliveryMs = 250;
-/** See `NewJob.randomId`. */
+/** The form of the id that a session's handler or a transaction gives a job that has none. */
 const randomId = /^[0-9a-f]{32}$/;
 
 /** One queue on its primary. */
@@ -139,7 +142,8 @@ export class HostedQueue {
   }
 
   /**
-   * Runs `change`, and starts the jobs that may start then.
+   * Runs `change`, and starts the jobs that may start then. A _flush_ appends the changes so far:
+   * at the end, and at any `checkpoint` at which they have become large.
    * @param context a call that must not run twice. Its change is atomic.
    */
   step<T>(change: (step: Step) => T, context?: SessionCallContext): T {
@@ -212,9 +216,10 @@ export class HostedQueue {
   arrivalMsOf(id: string): number {
     // The primary generates the ids with `@`, so such a job has arrived already.
     if (id.startsWith("@")) return 0;
-    const isFromHandler = randomId.test(id);
-    const isNew = this.#host.now() - this.#openedMs < arrivalMs;
-    return isFromHandler || this.hasSenders || isNew ? arrivalMs : firstDeliveryMs;
+    if (randomId.test(id) || this.hasSenders) return arrivalMs;
+    // No outbox has ever delivered. One may still be backing off if the queue was down until now.
+    const hasJustOpened = this.#host.now() - this.#openedMs < arrivalMs;
+    return hasJustOpened ? arrivalMs : firstDeliveryMs;
   }
 
   /** Ends the long polls and all timers. */
@@ -257,6 +262,7 @@ export class HostedQueue {
       ? { kind: "lost", reason: "the queue was restored during its only attempt" }
       : { kind: "released", isUncertain: true };
     for (const job of running) {
+      // A restore gives the shard a new `history`, and an attempt records the one it started in.
       const { history = queue.history } = job.attempt!;
       if (history === queue.history) continue;
       endAttempt(queue, job, outcome, time, this.#host.random());
@@ -274,8 +280,8 @@ export class HostedQueue {
       if (dueAt > time) break;
       step.checkpoint();
     }
-    const mayStartMore = this.workers.assign(step);
-    const nextAt = mayStartMore ? time : Math.min(queue.tick(time), time + reviewMs);
+    const assignment = this.workers.assign(step);
+    const nextAt = assignment === "unfinished" ? time : Math.min(queue.tick(time), time + reviewMs);
     if (nextAt === Infinity) return;
     this.stepIn(Math.min(maxSleepMs, Math.max(minSleepMs, nextAt - time)));
   }

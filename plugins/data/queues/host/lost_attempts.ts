@@ -2,8 +2,12 @@
  * Handles the reports of a worker that was declared lost, but was only blocked or cut off.
  *
  * The primary has ended that worker's attempts, and may have given their jobs to others. The
- * worker's next request still lists those attempts. Each one is completed late, resumed or
- * refunded, by the rules in ../state/late_attempts.ts.
+ * worker's next request still lists those attempts, each by its _token_:
+ *
+ * - One that has succeeded completes its job. If a newer attempt is running, that is moved to a
+ *   _stand-in_, a placeholder job that counts against the limits until the attempt is aborted.
+ * - One that is still running gets its job back, if no other attempt has started.
+ * - One whose handler was never called is refunded: it does not count among the job's attempts.
  */
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import type { Attempt, Job, WorkerRef } from "../state/jobs.ts";
@@ -19,7 +23,7 @@ const maxLostWorkers = 64;
 /** An attempt that was taken from a worker. */
 interface TakenAttempt {
   readonly id: string;
-  /** See `Attempt.request`. */
+  /** The number of the worker's request whose answer had the job. */
   readonly request: number;
 }
 
@@ -44,7 +48,7 @@ export class LostAttempts {
 
   /**
    * Applies what a worker's request says about the attempts that were taken from it.
-   * @returns the stand-ins (see `completeLate`) of the newer attempts that must be aborted.
+   * @returns the stand-ins of the newer attempts that must be aborted.
    */
   settle(step: Step, worker: WorkerRef, request: SyncRequest): Job[] {
     const { queue, time } = step;
@@ -52,10 +56,11 @@ export class LostAttempts {
     if (!taken?.size && request.overdue === undefined) return [];
     const outcomes = new Map(request.outcomes);
     const holding = new Set(request.holding);
-    // After a failover, only the worker knows the ids.
+    // The ids of the jobs, by token. After a failover, only the worker's `overdue` list has them.
     const ids = new Map(request.overdue);
     for (const [token, { id, request: number }] of taken ?? []) {
       ids.set(token, id);
+      // The worker is done with the request whose answer had this job, yet does not list the job.
       const neverArrived = number <= request.settled && !holding.has(token) && !outcomes.has(token);
       if (neverArrived) outcomes.set(token, unstarted);
     }

@@ -37,6 +37,7 @@ export const requests: Handlers = {
 
   submit: submitJob,
 
+  // A session's outbox numbers its batches, and repeats each until it is acknowledged.
   deliver(hosted, { settings, jobs, from }) {
     const [sender, sequence] = from!;
     const row = `from/${sender}`;
@@ -73,9 +74,10 @@ export const requests: Handlers = {
     const queue = hosted.catchUp();
     const index = `${state}/`;
     const { after, bound } = parseCursor(cursor, queue);
-    // A listing skips the jobs that came after its start. That needs a position that stays the
-    // same, which waiting and running jobs lack.
+    // Each index row ends with a rising position, and `bound` is the latest one when the listing
+    // began. Later jobs are skipped, except in the states whose positions do not stay the same.
     const isBounded = state !== "waiting" && state !== "running";
+    // The extra entry shows whether there is a next page.
     const entries = queue.jobs.entries(index, index + after, limit + 1);
     const jobs: Job[] = [];
     let bytes = 0;
@@ -113,7 +115,9 @@ export const requests: Handlers = {
 
   withdraw(hosted, id, context) {
     const { attempts, wasPostponed } = requireJob(hosted, id);
-    if (attempts !== 0 || wasPostponed) return false;
+    // A handler that asks for a later run uses up no attempt, but it has run.
+    const hasStarted = attempts !== 0 || wasPostponed;
+    if (hasStarted) return false;
     return requests.cancel(hosted, id, context);
   },
 
@@ -122,6 +126,7 @@ export const requests: Handlers = {
     return hosted.step(({ queue, time }) => queue.delete(job, time), context);
   },
 
+  // A workflow's shard polls for the outcomes of the jobs that its runs wait for.
   async outcomes(hosted, request, context) {
     const { acknowledged, waitsIn } = request;
     if (acknowledged.length > 0) {
@@ -129,8 +134,10 @@ export const requests: Handlers = {
     }
     const read = () => ({ ...hosted.queue.outcomes.read(request), history: hosted.queue.history });
     const page = read();
-    // A watcher that does not know this history, as after a restore, is answered at once.
-    if (waitsIn !== page.history || page.outcomes.length > 0) return page;
+    // `history` is an id that a restore changes. A caller that wants to wait names the one it
+    // knows.
+    const mayWait = waitsIn === page.history;
+    if (!mayWait || page.outcomes.length > 0) return page;
     await hosted.outcomePolls.wait(outboxOf(request), context);
     return read();
   },

@@ -49,7 +49,8 @@ export class UnfinishedAttempts {
     const seenMs = this.#seenMs.get(shard);
     if (seenMs === undefined) return;
     const forget = (): void => {
-      if (this.#seenMs.get(shard) === seenMs) this.#seenMs.delete(shard);
+      const hasRunJobsSince = this.#seenMs.get(shard) !== seenMs;
+      if (!hasRunJobsSince) this.#seenMs.delete(shard);
     };
     shard.committed().then(forget, () => {});
   }

@@ -41,7 +41,7 @@ export class Waiters {
   }
 
   /**
-   * See `Requests.wait`.
+   * Resolves as soon as one of the jobs has ended or does not exist, or else empty after a while.
    * @param fresh the ids of the jobs that may still be in a session's outbox.
    * @param store appends the queue's changes to the log.
    */
@@ -53,12 +53,15 @@ export class Waiters {
     store: () => void,
   ): Promise<JobEnd[]> {
     const found = this.#endsOf(queue, this.idsToRead(ids));
+    // `#endsOf` may have made a failure final, which must be stored before the caller hears of it.
     if (queue.jobs.table.bufferedBytes > 0) store();
+    // An unknown job has no state. That is an answer too, unless the job may still arrive.
     const ends = found.filter(({ id, state }) => state !== undefined || !fresh.has(id));
     if (ends.length > 0) return ends;
     const waiter: Waiter = { ids: new Set(ids), ...Promise.withResolvers() };
-    const ms = found.length > 0 ? absentMs : longPollMs;
-    using _hold = this.#longPolls.hold(context, ms, () => waiter.resolve([]));
+    const awaitsArrival = found.length > 0;
+    const holdMs = awaitsArrival ? absentMs : longPollMs;
+    using _hold = this.#longPolls.hold(context, holdMs, () => waiter.resolve([]));
     this.#waiters.add(waiter);
     return await waiter.promise.finally(() => this.#waiters.delete(waiter));
   }
@@ -95,7 +98,8 @@ export class Waiters {
         continue;
       }
       if (job.lostAttempts !== undefined) {
-        // The caller acts on the failure, so no late success may change it.
+        // A worker that was declared lost could still complete this failed job. The caller acts on
+        // the failure, so that must no longer happen.
         job.lostAttempts = undefined;
         queue.jobs.save(job);
       }

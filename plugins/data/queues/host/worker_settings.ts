@@ -33,7 +33,7 @@ export class WorkerSettings {
   /** How long workers have been connected, none of which has the stored settings. */
   #absentMs = 0;
   /** When `#absentMs` was last updated. Undefined while it is not counting. */
-  #countedMs: number | undefined;
+  #runningSinceMs: number | undefined;
 
   constructor(host: Host, name: string) {
     this.#host = host;
@@ -43,25 +43,21 @@ export class WorkerSettings {
   /** Applies a worker's settings if they are a deploy. */
   offer(queue: Queue, request: SyncRequest): void {
     const { meta } = queue;
-    const { settings, concurrency, isKnown } = request;
-    if (concurrency === 0) return;
+    const { settings, concurrency } = request;
+    if (concurrency === 0) return; // The worker is stopping or paused.
     if (!meta.hasWorkerSettings) return this.#apply(queue, settings, []);
-    const earlier = meta.earlierSettings ?? [];
-    // A worker with earlier code may restart halfway through a deploy.
-    const isNew = !isKnown && !hasStoredSettings(queue, request) &&
-      !earlier.includes(checksumOf(settings));
-    const newerBy = settings.version - meta.settings.version;
-    if (newerBy > 0 || (newerBy === 0 && isNew)) {
-      this.#apply(queue, settings, [...earlier, checksumOf(meta.settings)]);
-    }
+    if (!isDeploy(queue, request)) return;
+    this.#apply(queue, settings, [...meta.earlierSettings ?? [], checksumOf(meta.settings)]);
   }
 
   /** Applies a rollback if it is due. Returns the time until one could be due, in ms. */
   review(queue: Queue, requests: readonly SyncRequest[]): number {
     const { hasWorkerSettings, earlierSettings = [] } = queue.meta;
     const nowMs = this.#host.now();
-    this.#absentMs += nowMs - (this.#countedMs ?? nowMs);
-    this.#countedMs = undefined;
+    // `#absentMs` is a stopwatch. A worker with the stored settings resets it, it stands still
+    // while no worker takes jobs, and otherwise it runs until the next review.
+    if (this.#runningSinceMs !== undefined) this.#absentMs += nowMs - this.#runningSinceMs;
+    this.#runningSinceMs = undefined;
     if (hasWorkerSettings && requests.some((it) => hasStoredSettings(queue, it))) {
       this.#absentMs = 0;
       return Infinity;
@@ -69,7 +65,7 @@ export class WorkerSettings {
     const offers = requests.filter((it) => it.concurrency > 0).map((it) => it.settings);
     if (offers.length === 0) return Infinity;
     if (hasWorkerSettings && this.#absentMs < rollbackMs) {
-      this.#countedMs = nowMs;
+      this.#runningSinceMs = nowMs;
       return rollbackMs - this.#absentMs;
     }
     const newest = offers.reduce((best, it) => it.version > best.version ? it : best);
@@ -86,6 +82,16 @@ export class WorkerSettings {
     queue.configure({ settings, hasWorkerSettings: true, earlierSettings });
     this.#absentMs = 0;
   }
+}
+
+function isDeploy(queue: Queue, request: SyncRequest): boolean {
+  const { settings: stored, earlierSettings = [] } = queue.meta;
+  const { settings, isKnown } = request;
+  if (settings.version !== stored.version) return settings.version > stored.version;
+  const hasJustStarted = !isKnown;
+  if (!hasJustStarted || hasStoredSettings(queue, request)) return false;
+  // A worker with the code from before a deploy may restart halfway through it.
+  return !earlierSettings.includes(checksumOf(settings));
 }
 
 function hasStoredSettings({ meta }: Queue, { settings }: SyncRequest): boolean {

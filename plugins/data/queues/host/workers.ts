@@ -112,8 +112,9 @@ export class Workers {
     worker.silentMs = 0;
     worker.loss = undefined;
     this.#applyReport(step, jobsOf(queue, worker.ref.id), request);
-    const isOvertaken = request.number < (worker.latest?.number ?? 0);
-    if (isOvertaken) {
+    // A newer request has arrived first, and its poll stays open.
+    const isStale = request.number < (worker.latest?.number ?? 0);
+    if (isStale) {
       return Promise.resolve({ jobs: [], cancelled: [], revoked: [], heldMs: 0 });
     }
     // The first request after a failover is answered at once, since the worker's lease may end
@@ -158,35 +159,41 @@ export class Workers {
     }
   }
 
-  /** See `WorkerSettings.review`. */
+  /**
+   * Applies a rollback of the workers' settings if it is due. Returns when to check again, in ms.
+   */
   reviewSettings({ queue }: Step): number {
     return this.#settings.review(queue, this.#latestRequests());
   }
 
-  /** Gives jobs to the workers that have room, one each in turn. Returns true if more may start. */
-  assign({ queue, time, checkpoint }: Step): boolean {
-    if (queue.meta.counts.waiting === 0 || this.#longPolls.isDraining) return false;
-    let starts = 0;
+  /**
+   * Gives jobs to the workers that have room, one each in turn. Returns `unfinished` if it has
+   * stopped at the limit of one step.
+   */
+  assign({ queue, time, checkpoint }: Step): "done" | "unfinished" {
+    if (queue.meta.counts.waiting === 0 || this.#longPolls.isDraining) return "done";
+    // Each worker's last try may find no job.
+    const maxTries = maxStarts + this.#workers.size;
+    let tries = 0;
     // A worker that gets a job moves to the end of the line, where this loop meets it again.
     const line = [...this.#workers.values()];
     for (const worker of line) {
       const { poll, ref } = worker;
-      if (!poll?.request.isKnown || poll.bytes >= messageBytes) continue;
-      const { concurrency, number, reader, suspects, settings } = poll.request;
-      if (jobsOf(queue, ref.id).size + poll.revoked.length >= concurrency) continue;
-      starts++;
-      if (starts > maxStarts + this.#workers.size) return true;
+      if (poll === undefined || !hasRoom(poll, jobsOf(queue, ref.id).size)) continue;
+      const { number, reader, suspects, settings } = poll.request;
+      tries++;
+      if (tries > maxTries) return "unfinished";
       const token = this.#tokenPrefix + this.#tokens.toString(36);
       this.#tokens++;
       const attempt = shortLived({ token, worker: ref, request: number });
       const job = startJob(queue, attempt, { reader, version: settings.version, suspects }, time);
-      if (job === undefined) continue;
+      if (job === undefined) continue; // Nothing is left for this worker.
       if (job !== "skipped") addAssignment(poll, job, queue.jobs.inputOf(job));
       line.push(worker);
       this.#moveToEnd(worker);
       checkpoint();
     }
-    return false;
+    return "done";
   }
 
   #moveToEnd(worker: Worker): void {
@@ -203,13 +210,14 @@ export class Workers {
       if (poll === undefined) continue;
       const { waits, holding, concurrency, reader, suspects } = poll.request;
       const isBusy = queue.running.byWorker.has(id) || holding.length > 0;
-      const ms = isBusy || suspects.offered ? heartbeatMs : longPollMs;
+      // Only an answer renews the worker's lease on its jobs, or frees a slot that it has offered.
+      const holdMs = isBusy || suspects.offered ? heartbeatMs : longPollMs;
       poll.nextSuspect = isPaused
         ? undefined
         : nextSuspects.getOrInsertComputed(reader, () => nextSuspect(queue, reader, time));
       const hasNews = poll.jobs.length > 0 || poll.nextSuspect !== suspects.expected;
       if (hasNews || !waits) this.#answerPoll(worker);
-      else poll.hold ??= this.#longPolls.hold(poll.context, ms, () => this.#answerPoll(worker));
+      else poll.hold ??= this.#longPolls.hold(poll.context, holdMs, () => this.#answerPoll(worker));
       const hasDrained = concurrency === 0 && !isBusy && !waits;
       if (hasDrained) this.#workers.delete(id);
     }
@@ -262,6 +270,7 @@ export class Workers {
     }
     const holding = new Set(request.holding);
     for (const [token, job] of workerJobs) {
+      // The worker is done with the request whose answer had this job, yet does not list the job.
       const neverArrived = job.attempt!.request <= request.settled && !holding.has(token);
       if (neverArrived) this.#endAttempt(step, job, unstarted);
     }
@@ -326,11 +335,25 @@ export class Workers {
   }
 }
 
+/** True if a worker with this many running jobs can take another in the answer to its poll. */
+function hasRoom({ request, bytes, revoked }: Poll, running: number): boolean {
+  // A worker that has never had an answer might stop without reporting the job.
+  if (!request.isKnown || bytes >= messageBytes) return false;
+  // The handlers of revoked attempts still take the worker's capacity.
+  return running + revoked.length < request.concurrency;
+}
+
+/**
+ * True if a running job was cancelled, or the workflow that waits for it has asked for an abort.
+ */
 function mustAbort({ attempt, stop }: Job): boolean {
   return attempt !== undefined && Boolean(attempt.isCancelled || stop?.aborts);
 }
 
-/** Returns the part of an answer that tells a worker to abort the attempts of these jobs. */
+/**
+ * Returns the part of an answer that tells a worker to abort the attempts of these jobs. All are in
+ * `cancelled`. Those that no user has cancelled are also in `aborted`, with the reason.
+ */
 function abortsOf(jobs: readonly Job[]): Pick<SyncResponse, "cancelled" | "aborted"> {
   const cancelled: string[] = [];
   const aborted: [string, string][] = [];
@@ -374,8 +397,8 @@ function addAssignment(poll: Poll, job: Job, input: Uint8Array): void {
 }
 
 /**
- * Stores which attempts are waiting or draining. If the worker is lost, those are not blamed for
- * it.
+ * Stores which suspects only wait for other work, and whether their worker is stopping. If the
+ * worker is lost, such attempts are not blamed for it.
  */
 function storeAttemptFlags(
   queue: Queue,

@@ -18,7 +18,7 @@ import type { Queue } from "./queue.ts";
 
 type Identity = Pick<NewJob, "id" | "replace" | "watch" | "origin">;
 
-/** The answer to an add. Only a job with an `origin` can have a conflict. */
+/** The answer to an add. It is a conflict if a gateway's client has used another client's id. */
 export type AddAnswer = AddedJob & { readonly isConflict?: true };
 
 /** True if adding a job would make one more wait. */
@@ -34,6 +34,7 @@ export function needsRoom(queue: Queue, added: Identity, time: number): boolean 
 export function addJob(queue: Queue, added: NewJob, time: number): AddAnswer {
   const { watch, replace } = added;
   const id = added.id ?? added.randomId;
+  // A gateway's client has repeated the very call that added the job.
   if (isRetry(queue.jobs, added)) return { id: id!, duplicate: false };
   const earlier = id === undefined ? undefined : queue.get(id);
   if (id !== undefined && isDuplicate(queue, { id, watch, replace }, earlier, time)) {
@@ -45,6 +46,7 @@ export function addJob(queue: Queue, added: NewJob, time: number): AddAnswer {
   rememberOrigin(queue.jobs, added, time);
   queue.meta.totals.added++;
   const dueAt = added.dueAt ?? time + (added.delayMs ?? 0);
+  // Such jobs change together, so they get ids under which their rows are stored together.
   const startsInOrder = added.key === undefined && dueAt <= time;
   const jobId = id ?? (startsInOrder ? queue.ids.grouped(time) : queue.ids.single(time));
   const job = newRow(jobId, added, time);
@@ -61,21 +63,23 @@ export function addJob(queue: Queue, added: NewJob, time: number): AddAnswer {
 }
 
 /**
- * Lets the stored replacement follow a job whose attempt has ended. Returns false if it was lost.
+ * Lets the stored replacement follow a job whose attempt has ended. Returns false if its row was
+ * lost with a damaged disk.
  */
 export function startReplacement(queue: Queue, ended: Job, time: number): boolean {
   const { jobs } = queue;
   const job = jobs.table.get<Job>(`next/${ended.id}`);
   if (job === undefined) return false;
-  // See `replaceRunningJob`. A job without a reserved place has the empty string.
-  const { place: reserved, at: dueAt } = job;
+  const { place: reservedPlace, at: dueAt } = job;
+  const hasReservedPlace = reservedPlace !== "";
   job.place = "";
   jobs.table.set(`next/${ended.id}`, undefined);
   queue.outcomes.report(ended, "cancelled", time, time);
   jobs.remove(ended);
-  if (reserved !== "") queue.keys.takeReserved(job, reserved);
+  // The release admits the first job in the key's line, so a reserved place is filled before it.
+  if (hasReservedPlace) queue.keys.takeReserved(job, reservedPlace);
   queue.keys.release(ended, time);
-  if (reserved === "") queue.schedule(job, dueAt, time);
+  if (!hasReservedPlace) queue.schedule(job, dueAt, time);
   return true;
 }
 
@@ -88,8 +92,9 @@ function isDuplicate(
   const { id, replace, watch } = added;
   if (replace) return false;
   if (earlier !== undefined && (watch !== undefined || !isFinished(earlier))) return true;
-  // A workflow's job that has been deleted since must not run again, unless the run is retried.
+  // The workflow has added this job before, and it was deleted since. It must not run again.
   if (watch?.wasAdded) return true;
+  // An operator has retried the workflow's step, which keeps its job's id.
   if (watch?.retries) return false;
   const knownUntil = queue.jobs.table.get<number>(`id/${id}`) ?? 0;
   return knownUntil > time;
@@ -165,6 +170,7 @@ function watchKnownJob(
   queue.jobs.save(job);
 }
 
+/** Applies a workflow's wish that a job gets no further attempt. */
 function stopJob(queue: Queue, job: Job, { aborts, needsCertainty }: JobStop, time: number): void {
   job.stop = { aborts: aborts && job.attempt !== undefined, needsCertainty };
   queue.finishIfStopped(job, time);

@@ -68,11 +68,13 @@ export interface Cursor {
 export const listCursorPattern: RegExp = /^.*[0-9a-z]{11}~\d+$/s;
 /** A bulk operation's cursor: a place in an index, and the bound. */
 export const bulkCursorPattern: RegExp = /^[a-z]+\/.*~\d+$/s;
+const cursorParts = /^(?<after>.*)~(?<bound>\d+)$/s;
 
 /** Reads a cursor. One without a bound starts a walk. */
 export function parseCursor(text: string, { meta }: Queue): Cursor {
-  const [, after = text, bound = meta.sequence] = /^(.*)~(\d+)$/s.exec(text) ?? [];
-  return { after, bound: Number(bound) };
+  const cursor = cursorParts.exec(text)?.groups;
+  if (cursor === undefined) return { after: text, bound: meta.sequence };
+  return { after: cursor.after, bound: Number(cursor.bound) };
 }
 
 /** Reverses {@linkcode parseCursor}. */
@@ -95,6 +97,7 @@ export function changePage(queue: Queue, request: BulkRequest, time: number): Bu
     matched: tally.matched,
     changed: tally.changed,
     next: place && formatCursor({ after: place, bound }),
+    // The first page also returns the cursor of the start, with this bound.
     ...request.after === "" && { start: formatCursor({ after: indexes[0], bound }) },
   });
   for (const entry of entries) {
@@ -111,7 +114,8 @@ export function changePage(queue: Queue, request: BulkRequest, time: number): Bu
     if (Math.max(tally.readBytes, table.bufferedBytes) >= pageBytes) return pageUpTo(place);
   }
   if (entries.length === pageEntries) return pageUpTo(entries.at(-1)!.place);
-  return pageUpTo(index === indexes.at(-1) ? undefined : index + endOfPrefix);
+  const isLastIndex = index === indexes.at(-1);
+  return pageUpTo(isLastIndex ? undefined : index + endOfPrefix);
 }
 
 /** An entry of an index, and the counts of its page. */
@@ -126,7 +130,7 @@ function changeJob(queue: Queue, request: BulkRequest, visit: Visit, time: numbe
   const { action, key, since = -Infinity, until = Infinity } = request;
   const { index, entry: { id, at }, tally } = visit;
   if (at < since || at >= until) return;
-  // Such a count need not read the job.
+  // Without a filter by key, and outside `waiting/` (see below), a count need not read the job.
   if (action === "count" && key === undefined && index !== "waiting/") {
     tally.matched++;
     return;
@@ -160,7 +164,10 @@ export function destroyPage(queue: Queue, time: number): DestroyPage {
   for (const job of queue.running.byWorker.values().flatMap((it) => it.values())) {
     if (isFull()) break;
     const { isCancelled, isReplaced, isOvertaken } = job.attempt!;
-    if (!isCancelled || isReplaced || isOvertaken) queue.cancel(job, time);
+    // A cancelled attempt may have got a replacement since, or only been overtaken by a late
+    // success.
+    const isFullyCancelled = isCancelled && !isReplaced && !isOvertaken;
+    if (!isFullyCancelled) queue.cancel(job, time);
   }
   for (const state of ["delayed", "waiting", ...finishedStates] as const) {
     if (counts[state] === 0 || isFull()) continue;

@@ -48,9 +48,11 @@ export function endAttempt(
   if (hasRun) job.unreadable = undefined;
   else queue.refundRates(job, job.at);
   if ("later" in outcome && outcome.later) holdKeyOrQueue(ended, outcome.later);
-  // A stand-in has only kept the concurrency slot of an aborted attempt. See late_attempts.ts.
+  // An earlier attempt has completed the real job. This placeholder only counted against the
+  // limits.
   if (job.id.startsWith(standInPrefix)) return queue.remove(job, time);
   if (hasRun && (attempt.isCancelled || attempt.isReplaced)) job.wasInterrupted = true;
+  // A job with the same id was added with `replace` during the attempt, and now takes its place.
   const wasReplaced = attempt.isReplaced && startReplacement(queue, job, time);
   if (wasReplaced) {
     if (outcome.kind === "completed") queue.meta.totals.completed++;
@@ -82,7 +84,8 @@ function applyOutcome(ended: Ended, outcome: Outcome, random: number): void {
       job.attempts--;
       return refuseJob(ended, outcome);
     default:
-      // A stopped job must run out of attempts, or it could keep its watcher waiting for ever.
+      // A job that its workflow has stopped must run out of attempts, or the workflow could wait
+      // for ever.
       if (outcome.later && !job.stop) return postpone(ended, outcome.later);
       return fail(ended, outcome, random);
   }
@@ -91,7 +94,7 @@ function applyOutcome(ended: Ended, outcome: Outcome, random: number): void {
 /** Applies the `hold` of a handler's request for a later run, which also delays other jobs. */
 function holdKeyOrQueue({ queue, job, time }: Ended, { hold, delayMs }: RetryLater): void {
   const until = Math.min(time + delayMs, latestMs);
-  if (hold === "key") queue.keys.hold(job, until);
+  if (hold === "key") queue.keys.pause(job, until);
   if (hold === "queue") queue.meta.heldUntil = Math.max(until, queue.meta.heldUntil ?? 0);
 }
 
@@ -108,29 +111,40 @@ function postpone({ queue, job, attempt, time }: Ended, { hold, delayMs }: Retry
 function fail(ended: Ended, outcome: Failure, random: number): void {
   const { queue, job, attempt, time } = ended;
   const { meta } = queue;
-  const { worker, isolation, isWaiting, isDraining } = attempt;
+  const { worker } = attempt;
   const { attempts, backoffMs } = meta.settings;
   const { kind, reason, causes, stack, isUncertain } = outcome;
   const failure = { node: worker.node, kind, reason, causes, stack, isUncertain, at: time };
   recordFailure(job, failure);
-  if (kind === "lost") rememberLoss(ended);
-  else queue.failedAttempts++;
-  const isLoss = kind === "lost" && !isDraining;
-  if (isLoss) job.losses = (job.losses ?? 0) + 1;
-  else if (kind !== "lost") job.losses = undefined;
-  if (isLoss && isolation === "alone" && isCulprit(job.losses!, isWaiting)) {
+  if (kind === "lost") {
+    rememberLoss(ended);
+    // A worker that was stopping has not been crashed by its job.
+    if (!attempt.isDraining) job.losses = (job.losses ?? 0) + 1;
+  } else {
+    queue.failedAttempts++;
+    job.losses = undefined; // Only losses in a row count.
+  }
+  if (kind === "lost" && hasKilledWorker(ended)) {
     failure.reason += `; ${setAsideReason(job.losses!)}`;
     queue.finish(job, "failed", time);
     meta.setAside = [...meta.setAside ?? [], job.id].slice(-maxSetAside);
     return;
   }
   if (kind === "fatal" || job.attempts >= attempts) return queue.finish(job, "failed", time);
+  // The loss is probably no fault of the job, so it keeps its position and gets no backoff.
   if (kind === "lost" && !isSuspect(job)) return queue.putBack(job, attempt, time);
   const delayMs = outcome.later?.delayMs ?? retryDelayMs(backoffMs, job.attempts, random);
   queue.schedule(job, time + delayMs, time);
 }
 
-/** Records a lost attempt, whose worker may still report a success. See late_attempts.ts. */
+/**
+ * True if a lost attempt is to blame: it ran apart from all other suspects, after enough losses.
+ */
+function hasKilledWorker({ job, attempt: { isolation, isWaiting, isDraining } }: Ended): boolean {
+  return !isDraining && isolation === "alone" && isCulprit(job.losses!, isWaiting);
+}
+
+/** Records a lost attempt, whose worker may only be cut off, and may still report a success. */
 function rememberLoss({ queue, job, attempt, time }: Ended): void {
   const { token, isolation, turn, since, history = queue.history } = attempt;
   const times = { startedAt: job.at, lostAt: time };

@@ -5,6 +5,10 @@
  * each key has a line of its own, and only its first jobs, up to its concurrency, _hold_ the key
  * and wait in a _ready_ index for a worker. When one has finished, the key's next job joins the end
  * of the ready index. So keys take turns, however many jobs each has.
+ *
+ * An _index_ is a sorted range of rows that lists jobs, and a job's _place_ is its row in one.
+ * Apart from all this, a handler may _pause_ its job's key until a time, which the row has as
+ * `heldUntil`. A _suspect_ is a job that may have crashed its workers.
  */
 import { priorities } from "../../shared/jobs.ts";
 import { isSuspect, type Job, type Jobs, positionOf, unreadPrefix } from "./jobs.ts";
@@ -63,7 +67,7 @@ export class Keys {
       return jobs.move(job, readyIndexOf(job) + jobs.next(), since);
     }
     const state = this.#stateOf(key) ?? { holders: 0, head: 0, tail: 0 };
-    jobs.move(job, indexOf(key) + ordered(state.tail), since);
+    jobs.move(job, lineOf(key) + ordered(state.tail), since);
     state.tail++;
     this.#admit(key, state, since);
   }
@@ -74,13 +78,13 @@ export class Keys {
   }
 
   /** Counts a start against the key's rate. Returns 0, or else the time until which it must wait. */
-  start({ key }: Job, time: number): number {
+  tryStart({ key }: Job, time: number): number {
     const { meta } = this.#jobs;
     const { perKey } = meta.settings;
-    const mayBeHeld = time < (meta.keysHeldUntil ?? 0);
-    if (key === undefined || (perKey.rate === undefined && !mayBeHeld)) return 0;
+    const mayBePaused = time < (meta.keysHeldUntil ?? 0);
+    if (key === undefined || (perKey.rate === undefined && !mayBePaused)) return 0;
     const state = this.#stateOf(key)!;
-    const until = Math.max(limitedUntil(state.window, perKey, time), holdEndOf(state, time));
+    const until = Math.max(limitedUntil(state.window, perKey, time), pauseEndOf(state, time));
     if (until === 0 && perKey.rate !== undefined) {
       this.#save(key, { ...state, window: afterStart(state.window, perKey, time) });
     }
@@ -95,7 +99,7 @@ export class Keys {
   }
 
   /** Keeps the jobs of a running job's key from starting before a time. */
-  hold({ key }: Job, until: number): void {
+  pause({ key }: Job, until: number): void {
     if (key === undefined) return;
     const { meta } = this.#jobs;
     const state = this.#stateOf(key)!;
@@ -104,7 +108,7 @@ export class Keys {
   }
 
   /** Lets the jobs of a key start again. */
-  liftHold({ key }: Job): void {
+  resume({ key }: Job): void {
     if (key === undefined || !this.#jobs.meta.keysHeldUntil) return;
     const state = this.#stateOf(key);
     if (state?.heldUntil === undefined) return;
@@ -125,17 +129,18 @@ export class Keys {
     return true;
   }
 
-  /** Returns a place behind the present jobs of a running job's key, for `takeReserved`. */
+  /** Reserves the end of a key's line for the job that will replace one of its running jobs. */
   reserve(key: string): string {
     const state = this.#stateOf(key)!;
     this.#save(key, { ...state, tail: state.tail + 1 });
-    return indexOf(key) + ordered(state.tail);
+    return lineOf(key) + ordered(state.tail);
   }
 
   /** Makes a job wait at a reserved place. The job that runs must release the key next. */
   takeReserved(job: Job, place: string): void {
     const state = this.#stateOf(job.key!)!;
     const position = positionOf(place);
+    // The line may have moved past the empty place meanwhile.
     const range = {
       head: Math.min(state.head, position),
       tail: Math.max(state.tail, position + 1),
@@ -188,17 +193,18 @@ export class Keys {
     }
     const row = `key/${key}`;
     if (state.holders !== 0) return this.#save(key, state);
-    // An idle key needs its row only until its rate window and its hold end.
-    const neededUntil = Math.max(endOf(state.window, perKey, time), holdEndOf(state, time));
+    // An idle key needs its row only until its rate window and its pause end.
+    const neededUntil = Math.max(endOf(state.window, perKey, time), pauseEndOf(state, time));
     if (neededUntil === 0) return jobs.table.set(row, undefined);
     this.#save(key, state);
     jobs.expireAt(row, neededUntil);
   }
 
+  /** Returns the first job of a key's line, and advances `state.head` past it. */
   #takeFirst(key: string, state: KeyState): Job | undefined {
     if (state.head === state.tail) return undefined;
     const jobs = this.#jobs;
-    const index = indexOf(key);
+    const index = lineOf(key);
     const place = index + ordered(state.head);
     let entry = jobs.entryAt(place);
     if (entry === undefined) {
@@ -206,13 +212,13 @@ export class Keys {
       entry = jobs.entries(index, place, 1).at(0);
     }
     const job = entry && jobs.get(entry.id);
-    state.head = job ? parseInt(job.place.slice(index.length), 36) + 1 : state.tail;
+    state.head = job ? positionOf(job.place) + 1 : state.tail;
     return job;
   }
 }
 
-/** Returns when a key's hold ends, or 0 if it has none. */
-function holdEndOf({ heldUntil = 0 }: KeyState, time: number): number {
+/** Returns when a key's pause ends, or 0 if it has none. */
+function pauseEndOf({ heldUntil = 0 }: KeyState, time: number): number {
   return heldUntil > time ? heldUntil : 0;
 }
 
@@ -227,6 +233,6 @@ function readyIndexOf(job: Job): string {
 }
 
 /** Returns the index of a key's line. With the length in it, no index is a prefix of another. */
-function indexOf(key: string): string {
+function lineOf(key: string): string {
   return `waiting/key/${key.length}:${key}/`;
 }

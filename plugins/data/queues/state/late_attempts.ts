@@ -34,13 +34,16 @@ export function completeLate(
   time: number,
 ): Job | undefined {
   if (lostAttemptOf(queue, job, late.token) === undefined) return undefined;
-  const newer = job.attempt && queue.running.remove(job);
-  const standIn = newer && standInFor(job, newer);
-  if (standIn !== undefined) job.holdsKey = undefined;
   job.result = late.result;
+  if (job.attempt === undefined) {
+    queue.finish(job, "completed", time);
+    return undefined;
+  }
+  const newer = queue.running.remove(job);
+  const standIn = standInFor(job, newer);
+  job.holdsKey = undefined; // The stand-in holds the key now, so the key's next job must wait.
   queue.finish(job, "completed", time);
-  if (standIn === undefined) return undefined;
-  queue.running.add(standIn, { ...newer!, isCancelled: true, isOvertaken: true }, time);
+  queue.running.add(standIn, { ...newer, isCancelled: true, isOvertaken: true }, time);
   return standIn;
 }
 
@@ -68,21 +71,29 @@ export function refundAttempt(queue: Queue, job: Job, token: string, time: numbe
   const isLatest = job.latestLost === token;
   removeLostAttempt(job, lost);
   queue.refundRates(job, lost.startedAt);
+  // An operator's retry has reset the count, which then no longer includes this attempt.
   if (!lost.isBeforeRetry) job.attempts--;
   if (isLatest) job.losses = lost.earlierLosses;
-  const hasAttemptLeft = stateOf(job) === "failed" && job.failures!.at(-1)?.kind !== "fatal" &&
-    job.attempts < queue.meta.settings.attempts && !queue.isSetAside(job.id);
-  if (isLatest || hasAttemptLeft) queue.putBack(job, lost, time);
+  // If no attempt has started since, the job returns to where it waited before this one.
+  if (isLatest || hasFailedTooEarly(queue, job)) queue.putBack(job, lost, time);
   else queue.jobs.save(job);
   queue.finishIfStopped(job, time);
 }
 
+/** True if a job has failed only for lack of attempts, and has one again after a refund. */
+function hasFailedTooEarly(queue: Queue, job: Job): boolean {
+  if (stateOf(job) !== "failed" || job.failures!.at(-1)?.kind === "fatal") return false;
+  return job.attempts < queue.meta.settings.attempts && !queue.isSetAside(job.id);
+}
+
 /**
- * Takes back a job's latest loss, because its worker was only cut off. It may then be no suspect.
+ * Lowers a job's `losses`, the count by which it is suspected of crashing workers, because its
+ * worker was only cut off.
  */
 export function refuteLoss({ jobs, keys }: Queue, job: Job): void {
   if (job.losses === undefined || isFinished(job)) return;
   job.losses = job.losses === 1 ? undefined : job.losses - 1;
+  // Suspects wait for a worker in an index of their own, so the job may have to change indexes.
   const isReady = stateOf(job) === "waiting" && (job.key === undefined || job.holdsKey);
   if (isReady) keys.putBack(job, positionOf(job.place), job.at);
   else jobs.save(job);

@@ -42,7 +42,7 @@ export class Queue {
   readonly keys: Keys;
   readonly running: RunningJobs;
   readonly outcomes: Outcomes;
-  /** See `EngineShard.history`. */
+  /** An id of the shard that changes when it is restored or loses data. */
   readonly history: string;
   /** The ids of the jobs that have finished or were deleted. The caller empties it. */
   readonly finished: string[] = [];
@@ -131,7 +131,7 @@ export class Queue {
     else this.keys.putBack(job, turn, since);
   }
 
-  /** See `QueueClient.cancel`. */
+  /** Cancels a job, or marks its running attempt as cancelled. Returns false if it has finished. */
   cancel(job: Job, time: number): boolean {
     if (isFinished(job) && !this.isSetAside(job.id)) return false;
     const { attempt } = job;
@@ -140,6 +140,7 @@ export class Queue {
       return true;
     }
     if (attempt.isReplaced) this.jobs.table.set(`next/${job.id}`, undefined);
+    // The cancellation also covers a replacement, and any late success of a lost attempt.
     attempt.isReplaced = undefined;
     attempt.isOvertaken = undefined;
     attempt.isCancelled = true;
@@ -148,7 +149,7 @@ export class Queue {
     return true;
   }
 
-  /** See `QueueClient.delete`. */
+  /** Deletes a job and frees its id. Returns false if it is running. */
   delete(job: Job, time: number): boolean {
     if (job.attempt !== undefined) return false;
     this.remove(job, time);
@@ -158,16 +159,21 @@ export class Queue {
     return true;
   }
 
-  /** See `QueueClient.retry`. */
+  /** Makes a failed, cancelled or delayed job wait for a worker now. Returns false if it cannot. */
   retry(job: Job, time: number): boolean {
+    // A workflow that has acted on the failure must be retried itself.
     if (job.isInputLost || job.reportedTo !== undefined) return false;
     const state = stateOf(job);
     if (state === "failed" || state === "cancelled") {
       job.attempts = 0;
       job.latestLost = undefined;
       job.lostAttempts = job.lostAttempts?.map((it) => ({ ...it, isBeforeRetry: true }));
-    } else if (state !== "delayed" && !job.place.startsWith(unreadPrefix)) return false;
-    this.keys.liftHold(job);
+    } else {
+      // A job that waits for its delay, or for a worker that can read it, gets its turn now.
+      const isHeldBack = state === "delayed" || job.place.startsWith(unreadPrefix);
+      if (!isHeldBack) return false;
+    }
+    this.keys.resume(job);
     job.unreadable = undefined;
     job.wasInterrupted = undefined;
     this.schedule(job, time, time);
@@ -224,12 +230,13 @@ export class Queue {
   }
 
   /**
-   * Cancels a job that its watcher has stopped, unless an attempt is running. If the watcher needs
-   * certainty and an earlier attempt's effect is unknown, the job runs again instead.
+   * Cancels a job that its workflow has stopped, unless an attempt is running. If the workflow
+   * needs certainty and an earlier attempt's effect is unknown, the job runs again instead.
    */
   finishIfStopped(job: Job, time: number): void {
     if (job.stop === undefined || job.attempt !== undefined) return;
-    if (!job.stop.needsCertainty || !isUncertain(job)) return this.finish(job, "cancelled", time);
+    const mustRunAgain = job.stop.needsCertainty && isUncertain(job);
+    if (!mustRunAgain) return this.finish(job, "cancelled", time);
     job.stop = { ...job.stop, aborts: false };
     this.jobs.save(job);
   }

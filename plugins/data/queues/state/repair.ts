@@ -1,10 +1,13 @@
 /**
  * Makes the queues of a shard consistent after some of its rows were lost with a damaged disk, and
- * an operator has accepted the loss.
+ * an operator has chosen to go on without them.
  *
  * The rows of the jobs are the truth. The indexes, the counts and the keys' rows are derived from
  * them again, and whatever is gone is reported. Temporary `repair/<key>` rows add up each key's
  * jobs, so that memory does not grow with the queue.
+ *
+ * A job's `place` names its row in the _index_ of its state, and ends with a rising _position_. A
+ * waiting job with a key has a second such row, its `agePlace`.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { isBundle } from "../../shards/engines/bundles.ts";
@@ -30,6 +33,8 @@ import { Keys, type KeyState } from "./keys.ts";
 import { jobLabel, stateOf } from "./place.ts";
 
 const indexes = ["waiting", "delayed", "running", ...finishedStates, "keyed"];
+/** A new or deleted queue may have these rows, although it has no row `meta`. */
+const rowsWithoutMeta = /^(staged|from|outcome)\//;
 const inputLost = "its input was lost with a damaged disk";
 
 /** Repairs all queues of a shard. */
@@ -91,7 +96,7 @@ class QueueRepair {
   readonly #shard: DamagedShard;
   readonly #name: string;
   readonly #table: Table;
-  readonly #stored: Meta | undefined;
+  readonly #storedMeta: Meta | undefined;
   readonly #jobs: Jobs;
   readonly #keys: Keys;
 
@@ -99,9 +104,9 @@ class QueueRepair {
     this.#shard = shard;
     this.#name = name;
     this.#table = new Table(shard, name, [jobLayout]);
-    this.#stored = readMeta(this.#table);
+    this.#storedMeta = readMeta(this.#table);
     const fresh = newMeta(settingsOf({ queue: { version: 1 } }));
-    const meta = { ...fresh, ...this.#stored, counts: fresh.counts, unread: fresh.unread };
+    const meta = { ...fresh, ...this.#storedMeta, counts: fresh.counts, unread: fresh.unread };
     this.#jobs = new Jobs(this.#table, meta);
     this.#keys = new Keys(this.#jobs);
   }
@@ -109,10 +114,9 @@ class QueueRepair {
   *run(): RepairSteps {
     const table = this.#table;
     const jobs = this.#jobs;
-    if (this.#stored === undefined) {
-      // A new or deleted queue may have these rows, and no others.
+    if (this.#storedMeta === undefined) {
       const keys = Iterator.from(this.#shard.keys(`${this.#name}/`));
-      if (keys.every((it) => /^(staged|from|outcome)\//.test(it))) return;
+      if (keys.every((it) => rowsWithoutMeta.test(it))) return;
       this.#shard.report(settingsLabel(this.#name));
     }
     // Delete the derived rows that are stale, or whose jobs are gone.
@@ -175,19 +179,27 @@ class QueueRepair {
     const { meta } = this.#jobs;
     const isBehindKey = job.place.startsWith("waiting/key/");
     this.#jobs.count(job.place, 1);
-    if (this.#stored === undefined) meta.totals.added++;
+    if (this.#storedMeta === undefined) meta.totals.added++;
     const tuple = indexTupleOf(job);
     for (const place of [job.place, job.agePlace]) {
       if (place === undefined) continue;
       if (table.get(place) === undefined) table.set(place, tuple);
       meta.sequence = Math.max(meta.sequence, positionOf(place));
     }
-    if (!job.holdsKey && !isBehindKey) return;
+    if (job.holdsKey || isBehindKey) this.#countForKey(job, isBehindKey);
+  }
+
+  /**
+   * Counts a job among its key's holders, or widens the key's line to include the job's position.
+   */
+  #countForKey(job: Job, isBehindKey: boolean): void {
+    const table = this.#table;
     const row = `repair/${job.key}`;
     const state = table.get<KeyState>(row) ?? { holders: 0, head: 0, tail: 0 };
     if (isBehindKey) {
       const position = positionOf(job.place);
-      state.head = state.tail === 0 ? position : Math.min(state.head, position);
+      const isFirst = state.tail === 0;
+      state.head = isFirst ? position : Math.min(state.head, position);
       state.tail = Math.max(state.tail, position + 1);
     } else state.holders++;
     table.set(row, state);

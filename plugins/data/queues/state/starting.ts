@@ -42,7 +42,7 @@ export interface WorkerAbilities {
 /**
  * Starts the next job that this version of the worker has not refused.
  * @returns `skipped` if that job must wait for its key's rate or another worker, so that another
- * may be next.
+ * may be next, and undefined if this worker can start no job now.
  */
 export function startJob(
   queue: Queue,
@@ -56,6 +56,7 @@ export function startJob(
   const index = indexForWorker(queue, attempt.worker.id, abilities);
   if (index === undefined) return undefined;
   const job = jobs.first(index)!;
+  // A job that is handed back returns to this position.
   attempt.turn = positionOf(job.place);
   attempt.since = job.at;
   if (job.version > version) {
@@ -64,9 +65,9 @@ export function startJob(
     refuseJob({ queue, job, attempt, time }, { kind: "unreadable", reason, reader });
     return "skipped";
   }
-  const until = queue.keys.start(job, time);
-  if (until > 0) {
-    queue.schedule(job, until, time);
+  const keyLimitedUntil = queue.keys.tryStart(job, time);
+  if (keyLimitedUntil > 0) {
+    queue.schedule(job, keyLimitedUntil, time);
     return "skipped";
   }
   meta.window = afterStart(meta.window, meta.settings, time);
@@ -99,8 +100,10 @@ function indexForWorker(
   worker: string,
   { reader, suspects }: WorkerAbilities,
 ): string | undefined {
-  // A worker must first hear of a suspect, or other jobs would always take its turn.
-  if (suspects.expected === undefined) {
+  // If a suspect is next, the worker gets nothing until it has heard so and can offer a slot.
+  // Otherwise other jobs would always fill it first. After that, they may pass the suspect.
+  const hasHeardOfSuspect = suspects.expected !== undefined;
+  if (!hasHeardOfSuspect) {
     const index = firstIndex(queue.jobs, reader, () => true);
     return index === undefined || isSuspectIndex(index) ? undefined : index;
   }
@@ -116,12 +119,14 @@ function hasSlot(queue: Queue, worker: string, report: SuspectReport, index: str
     .filter((it) => it.attempt!.isolation);
   // The offered slot is used up if the worker has been assigned a suspect since its report.
   if (running.length > report.held) return false;
-  return report.offered !== "limited" ||
-    isolationOfJob(queue, queue.jobs.first(index)!) === "limited";
+  // A slot in which a suspect runs alone suits any. A `limited` one is shared with other suspects.
+  if (report.offered === "alone") return true;
+  return isolationOfJob(queue, queue.jobs.first(index)!) === "limited";
 }
 
 function isolationOfJob({ meta }: Queue, { losses, attempts }: Job): Isolation | undefined {
-  return isolationOf(losses, attempts + 1 >= meta.settings.attempts);
+  const isLastAttempt = attempts + 1 >= meta.settings.attempts;
+  return isolationOf(losses, isLastAttempt);
 }
 
 /**
@@ -135,8 +140,10 @@ function firstIndex(
 ): string | undefined {
   const hasNext = (index: string) => jobs.table.first(index) !== undefined && isWanted(index);
   let first = readyIndexes.find(hasNext);
+  // Refused jobs are in indexes of their own, whose names list the versions that have refused them.
   for (const index of Object.keys(jobs.meta.unread)) {
-    if (index.includes(reader) || !hasNext(index)) continue;
+    const isRefusedByReader = index.includes(reader);
+    if (isRefusedByReader || !hasNext(index)) continue;
     if (first === undefined || compareTurns(jobs, index, first) < 0) first = index;
   }
   return first;

@@ -35,11 +35,11 @@ export function deleteOldestJob(
   if (oldest === undefined) return Infinity;
   const { place, id, at: finishedAt, hasInputRow } = oldest;
   const { count = Infinity, ms } = retentionOf(settings, state);
-  let dueAt = finishedAt + Math.max(minKeepMs, ms);
-  if (counts[state] > count) {
-    // A time from a clock that was ahead must not keep all later jobs.
-    dueAt = finishedAt > time + maxSkewMs ? time : finishedAt + minKeepMs;
-  }
+  const isOverCount = counts[state] > count;
+  const keepMs = isOverCount ? minKeepMs : Math.max(minKeepMs, ms);
+  // Jobs are deleted in order, so one from a clock that was ahead would keep all later ones.
+  const isFromFuture = finishedAt > time + maxSkewMs;
+  const dueAt = isOverCount && isFromFuture ? time : finishedAt + keepMs;
   if (dueAt > time) return dueAt;
   jobs.delete({ id, place, hasInputRow });
   deleted(id, state);
@@ -52,7 +52,10 @@ function retentionOf(settings: QueueSettings, state: FinishedState): Retention {
   return keepFailed ?? { ms: unlimitedAgeMs };
 }
 
-/** Deletes the next row under `key/` or `id/` that expires, unless it was renewed. */
+/**
+ * Deletes the next row that expires, unless it was renewed: an idle key's limits under `key/`, or
+ * an id under `id/`, whose value is the time until which it counts as a duplicate.
+ */
 export function expireNextRow(jobs: Jobs, keys: Keys, time: number): number {
   const { table } = jobs;
   const first = table.first<[row: string, dueAt: number]>("expiry/");

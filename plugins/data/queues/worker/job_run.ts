@@ -47,8 +47,8 @@ export const abortGraceMs = 1000;
 
 const withGetters = lazyFields<Pick<JobContext, "signal" | "log">>("signal", "log");
 
-/** The outcome of an error that is thrown before the handler, in it, or after it. */
-type ErrorKind = "unreadable" | "failed" | "fatal";
+/** The part of an attempt that has thrown. */
+type Stage = "input" | "handler" | "result";
 
 /** The parts of a worker that its runs share. */
 export interface RunOwner {
@@ -85,13 +85,13 @@ export class JobRun {
    * True once the handler has read its signal. It may then return early, with its work half done.
    */
   #hasReadSignal = false;
-  /** True if the job is no longer needed, so that only what it has done so far matters. */
-  #isUnwanted = false;
+  /** True if `withdraw` was the first to abort it. */
+  #isWithdrawn = false;
   #timer: Disposable | undefined;
 
   #span: Span | undefined;
 
-  /** @param isolate starts the handler, in its slot if it is a suspect. */
+  /** @param isolate starts the handler, in a special slot if the job may have crashed workers. */
   constructor(owner: RunOwner, job: Assignment, isolate = (start: () => void) => start()) {
     this.#owner = owner;
     this.job = job;
@@ -119,9 +119,7 @@ export class JobRun {
   /** Calls the handler, unless the attempt has ended meanwhile. */
   start(): void {
     const { job } = this;
-    const owner = this.#owner;
-
-    const { host, tracing, definition: { name, queue: { timeout } } } = owner;
+    const { host, tracing, definition: { name, queue: { timeout } } } = this.#owner;
     if (this.outcome !== undefined) return;
     this.#phase = "running";
     if (timeout !== undefined) {
@@ -160,7 +158,7 @@ export class JobRun {
 
   /** Like `abort`, but a handler that returns keeps its result, which a workflow needs for its undo. */
   withdraw(reason: MycnetError, outcome: Outcome): void {
-    if (this.#abortOutcome === undefined) this.#isUnwanted = true;
+    if (this.#abortOutcome === undefined) this.#isWithdrawn = true;
     this.abort(reason, outcome);
   }
 
@@ -184,8 +182,7 @@ export class JobRun {
   async #run(): Promise<Outcome> {
     const { definition: { name, queue }, handler } = this.#owner;
     const { id, version, input, fields } = this.job;
-    // What an error would mean at this point.
-    let kind: ErrorKind = "unreadable";
+    let stage: Stage = "input";
     try {
       if (version > queue.version) throw new Error(newerVersionReason(version, queue.version));
       const stored = decode(input);
@@ -204,37 +201,42 @@ export class JobRun {
         retiredFields,
       } as const;
       logDroppedFields(this.#owner.log, job, { queue: name, id });
-      kind = "failed";
+      stage = "handler";
       const value = await handler(parsed.value, this.#context());
-      const mayBePartial = this.#hasReadSignal && !this.#isUnwanted;
+      // A handler that has seen the abort may have returned with its work half done.
+      const mayBePartial = this.#hasReadSignal && !this.#isWithdrawn;
       if (this.#abortOutcome !== undefined && mayBePartial) return asUncertain(this.#abortOutcome);
       if (queue.output === undefined) return { kind: "completed" };
-      kind = "fatal"; // Another attempt would repeat the effects, and fail in the same way.
+      stage = "result";
       const { issues } = await parseValue(queue.output, value);
       if (issues) throw new Error(`the result does not match its schema: ${formatIssues(issues)}`);
       return { kind: "completed", result: encodeValue(value, "result") };
     } catch (error) {
-      return this.#outcomeOfError(error, kind);
+      return this.#outcomeOfError(error, stage);
     }
   }
 
-  #outcomeOfError(error: unknown, kind: ErrorKind): Outcome {
+  #outcomeOfError(error: unknown, stage: Stage): Outcome {
     const { definition: { name, queue }, reader, host } = this.#owner;
     const thrown = describeThrown(error);
     const { reason } = thrown;
-    if (kind === "unreadable") return { kind, reason, reader };
+    // The job waits for another version of the worker.
+    if (stage === "input") return { kind: "unreadable", reason, reader };
     const later = retryLaterOf(error, host.wallTime());
     if (later !== undefined) return { kind: "failed", reason, later };
-    const isFatal = partsOf(error, "nonRetryable").nonRetryable === true;
-    if (this.#abortOutcome !== undefined && !isFatal) return this.#abortOutcome;
-    // A job that has failed for lack of memory runs again later, without using up an attempt.
-    const mayRepeat = kind === "failed" && !isFatal && queue.attempts !== 1;
-    const delayMs = mayRepeat ? shortageDelayMs(host, `${name}/${this.job.id}`, error) : undefined;
-    if (delayMs !== undefined) return { kind, reason, later: { delayMs } };
+    // Only an error that forbids a retry overrides the outcome of an abort.
+    const forbidsRetry = partsOf(error, "nonRetryable").nonRetryable === true;
+    if (this.#abortOutcome !== undefined && !forbidsRetry) return this.#abortOutcome;
+    // After a refused result, another attempt would repeat the effects, and fail in the same way.
+    const kind = forbidsRetry || stage === "result" ? "fatal" : "failed";
+    if (kind === "failed" && queue.attempts !== 1) {
+      // A job that has failed for lack of memory runs again later, without using up an attempt.
+      const delayMs = shortageDelayMs(host, `${name}/${this.job.id}`, error);
+      if (delayMs !== undefined) return { kind, reason, later: { delayMs } };
+    }
     this.#logFailure(errorFields(error));
-    // A handler whose result is refused has run to its end.
-    const mayHaveEffect = kind === "fatal" || (!isFatal && hasUnknownOutcome(error));
-    return { kind: isFatal ? "fatal" : kind, ...thrown, isUncertain: mayHaveEffect || undefined };
+    const mayHaveEffect = stage === "result" || (!forbidsRetry && hasUnknownOutcome(error));
+    return { kind, ...thrown, isUncertain: mayHaveEffect || undefined };
   }
 
   #logFailure(cause: LogFields): void {
@@ -254,6 +256,7 @@ export class JobRun {
   }
 
   #end(outcome: Outcome): void {
+    // The first outcome stands, except that the queue accepts a success in place of a lost attempt.
     const isLateSuccess = this.isOverdue && outcome.kind === "completed";
     if (this.outcome !== undefined && !isLateSuccess) return;
     this.outcome = outcome;

@@ -59,8 +59,11 @@ export class Lease implements Disposable {
     if (!this.#events.isNeeded()) return;
     const nowMs = this.#host.now();
     const lateMs = nowMs - this.#untilMs;
-    if (lateMs < 0) return this.#timer.by(this.#untilMs);
-    if (lateMs <= stallMs || this.hasStalled) return this.#events.expired();
+    const wasRenewed = lateMs < 0;
+    if (wasRenewed) return this.#timer.by(this.#untilMs);
+    // A stall gets one grace period of `contactMs`. The timer at its end expires the lease.
+    const isNewStall = lateMs > stallMs && !this.hasStalled;
+    if (!isNewStall) return this.#events.expired();
     this.hasStalled = true;
     this.#timer.by(nowMs + contactMs);
     this.#events.stalled(lateMs);

@@ -7,7 +7,11 @@
  *
  * Every request lists all of the worker's attempts. So a job that the worker does not want is
  * handed back by leaving it out, and a lost message needs no recovery. Each answer renews one lease
- * for all attempts (lease.ts).
+ * for all attempts (lease.ts). An attempt that outlives the lease is _overdue_: the primary may
+ * have given its job to another worker.
+ *
+ * Requests and answers name an attempt by its _token_. A _suspect_ is a job that may have crashed
+ * earlier workers, and runs only in one of the node's few slots for those.
  */
 import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
@@ -68,6 +72,9 @@ export interface WorkerDependencies {
   /** True while the node is short of memory or quiesces, or a plugin of the handler restarts. */
   readonly mustWait: () => boolean;
 }
+
+/** The part of a request that lists the worker's attempts. */
+type AttemptReport = Pick<SyncRequest, "holding" | "outcomes" | "progress" | "overdue">;
 
 /** One `node.work`. */
 export class Worker {
@@ -182,11 +189,13 @@ export class Worker {
     };
     const haveEnded = () => this.#runs.values().every((it) => it.outcome !== undefined);
     const reason = new MycnetError("closed", "the worker is stopping");
+    // Let the handlers that have started finish.
     this.#concurrency = 0;
     this.#hasNews = true;
     for (const run of this.#runs.values()) if (!run.hasStarted) run.abort(reason, released);
     this.#sendSoon();
     await waitUntil(haveEnded, limitMs);
+    // Abort the rest, and tell the queue all outcomes.
     this.#reportAborted();
     for (const run of this.#runs.values()) run.stop(reason, released);
     await waitUntil(haveEnded, abortGraceMs);
@@ -233,6 +242,45 @@ export class Worker {
   #nextRequest(): SyncRequest | undefined {
     // A request that is no long poll is answered at once, and its answer triggers the next.
     if (this.#inFlight.values().some((it) => !it.waits)) return undefined;
+    const { holding, outcomes, progress, overdue } = this.#listAttempts();
+    // A paused worker claims to be full, so that it keeps its jobs and gets no others.
+    const concurrency = this.#takesJobs()
+      ? this.#concurrency
+      : Math.min(this.#concurrency, holding.length);
+    this.#suspects.prepare(holding.length < concurrency);
+    const hasNews = outcomes.length > 0 || this.#hasNews || this.#suspects.hasNews;
+    const hasDrained = concurrency === 0 && holding.length === 0;
+    if (!hasNews && (hasDrained || this.#hasCurrentPoll)) return undefined;
+    this.#hasNews = false;
+    this.#lastRequest++;
+    const number = this.#lastRequest;
+    // If this is request 7 and 5 is still in flight, the answers up to 4 have arrived or never
+    // will.
+    const [oldestInFlight] = this.#inFlight.values();
+    const settled = (oldestInFlight?.number ?? number) - 1;
+    return {
+      ...this.#self,
+      concurrency,
+      isKnown: this.isKnown,
+      number,
+      settled,
+      holding,
+      outcomes,
+      progress,
+      overdue,
+      waits: !hasNews,
+      suspects: this.#suspects.report(number, holding),
+    };
+  }
+
+  /** True if the open long poll says all that a new one would. */
+  get #hasCurrentPoll(): boolean {
+    if (this.#suspects.hasNewOffer) return false;
+    return this.#inFlight.values().some((it) => it.number === this.#lastRequest);
+  }
+
+  /** An attempt whose outcome does not fit into this request is listed as still running. */
+  #listAttempts(): AttemptReport {
     const holding: string[] = [];
     const outcomes: [string, Outcome][] = [];
     const progress: [string, Uint8Array][] = [];
@@ -251,33 +299,7 @@ export class Worker {
         bytes += sizeOf(outcome);
       }
     }
-    const concurrency = this.#takesJobs()
-      ? this.#concurrency
-      : Math.min(this.#concurrency, holding.length);
-    this.#suspects.prepare(holding.length < concurrency);
-    const waits = outcomes.length === 0 && !this.#hasNews && !this.#suspects.hasNews;
-    const hasCurrentPoll = !this.#suspects.hasNewOffer &&
-      this.#inFlight.values().some((it) => it.number === this.#lastRequest);
-    const hasDrained = concurrency === 0 && holding.length === 0;
-    if (waits && (hasCurrentPoll || hasDrained)) return undefined;
-    this.#hasNews = false;
-    this.#lastRequest++;
-    const number = this.#lastRequest;
-    const [oldestInFlight] = this.#inFlight.values();
-    const settled = (oldestInFlight?.number ?? number) - 1;
-    return {
-      ...this.#self,
-      concurrency,
-      isKnown: this.isKnown,
-      number,
-      settled,
-      holding,
-      outcomes,
-      progress,
-      overdue: overdue.length > 0 ? overdue : undefined,
-      waits,
-      suspects: this.#suspects.report(number, holding),
-    };
+    return { holding, outcomes, progress, overdue: overdue.length > 0 ? overdue : undefined };
   }
 
   /** Returns false while `mustWait` holds, and starts checking for the end of that. */
@@ -354,10 +376,13 @@ export class Worker {
       if (run?.progress === sent) run.progress = undefined;
     }
     this.#abortRuns(cancelled, revoked, new Map(aborted));
-    const untilMs = sentMs + heldMs + request.worker.silenceMs - leaseMarginMs;
-    const leftMs = untilMs - this.#owner.host.now();
-    // The jobs of a late answer may have gone to others. The next request hands them back.
-    const isLate = leftMs < 2 * leaseMarginMs;
+    // The primary counts silence from its answer, which it gave no earlier than this. With a
+    // request sent at 0 and held for 400 ms, it waits until 4900 by default, and the lease ends at
+    // 4400.
+    const answeredMs = sentMs + heldMs;
+    const leaseEndMs = answeredMs + request.worker.silenceMs - leaseMarginMs;
+    // The jobs of an answer that was slow to arrive may be about to go to other workers.
+    const isLate = leaseEndMs - this.#owner.host.now() < 2 * leaseMarginMs;
     if (isLate && jobs.length > 0) {
       const { log, definition: { name } } = this.#owner;
       const remedy = "If this repeats, raise silenceTimeout in node.work.";
@@ -371,7 +396,7 @@ export class Worker {
     for (const run of accepted) runs.set(run.job.token, run);
     // The next request hands the others back.
     if (isLate || accepted.length < jobs.length) this.#hasNews = true;
-    this.#lease.renew(untilMs);
+    this.#lease.renew(leaseEndMs);
     this.#starts.add(accepted);
   }
 
@@ -380,12 +405,14 @@ export class Worker {
     revoked: readonly string[],
     aborted: ReadonlyMap<string, string>,
   ): void {
+    // A cancelled attempt that has a reason in `aborted` counts as running until its handler ends.
     for (const token of cancelled) {
       const run = this.#runs.get(token);
       const reason = new MycnetError("cancelled", aborted.get(token) ?? "the job was cancelled");
       if (aborted.has(token)) run?.withdraw(reason, released);
       else run?.stop(reason, released);
     }
+    // The primary has declared the revoked attempts lost.
     for (const token of revoked) {
       const run = this.#runs.get(token);
       if (run === undefined) continue;

@@ -10,6 +10,12 @@
  * - The worker acquires a slot, and _offers_ it in its next request.
  * - The answer assigns the suspect to that slot, or else the slot is freed. So a paused queue does
  *   not keep a slot from other queues.
+ *
+ * For each request, the worker calls `prepare` and `report` before it sends it, `confirmed` and
+ * `assign` with its answer, and `ended` in any case.
+ *
+ * A suspect that is _waiting_ for other work lends its slot out, and must not be blamed for a crash
+ * meanwhile. So the start and the end of such a wait are stored in the queue first.
  */
 import type { Isolation, Suspects, SuspectSlot } from "../../../shared/calls/suspects.ts";
 import type { SuspectReport } from "../state/starting.ts";
@@ -115,7 +121,8 @@ export class WorkerSuspects implements Disposable {
       this.#waiting.delete(token);
     }
     for (const change of this.#unconfirmed) {
-      if (change.after >= number) continue;
+      const wasInRequest = change.after < number;
+      if (!wasInRequest) continue;
       this.#unconfirmed.delete(change);
       change.confirm();
     }
