@@ -21,6 +21,15 @@ import type { Meta } from "../state/store.ts";
 /** The number of runs that a warning names. */
 const maxNamedRuns = 10;
 
+/** The keys of a workflow's rows. They start with digits that select the shard. */
+const rowKeys = {
+  meta: /^\d+\/meta$/,
+  run: /^\d+\/run\//,
+  step: /^\d+\/step\/(?<run>\d+)\./,
+  /** The row that a transaction step writes in its transaction. */
+  commit: /^\d+\/commit\/(?<run>\d+)\./,
+};
+
 /** A committed transaction or a started child. */
 interface Effect {
   /** The run's number. */
@@ -53,7 +62,7 @@ export class CommitComparison implements RestoreComparison {
    * Takes a row of the backup. A run's commit rows come before the run's row, and its steps after
    * it.
    */
-  add([key, , state]: SessionImage): void {
+  add([key, _stateVersion, state]: SessionImage): void {
     this.shards ??= shardsIn(key, state);
     const effect = commitOf(key, state) ?? this.#childOf(key, state);
     if (effect !== undefined) {
@@ -76,6 +85,7 @@ export class CommitComparison implements RestoreComparison {
         const isNew = effect !== undefined && !this.#effects.get(effect.run)?.has(effect.id);
         if (isNew && this.#runs.has(effect.run)) withNewEffects.add(effect.run);
         const run = runOf(key, state);
+        // A run that is gone, or was marked by an earlier restore, cannot be shown to be safe.
         if (run === undefined || run.mayRepeat) continue;
         // After an earlier restore, another run may have this number. The seed tells them apart.
         if (this.#runs.get(run.number)?.seed === run.seed) stillPresent.add(run.number);
@@ -93,8 +103,7 @@ export class CommitComparison implements RestoreComparison {
 
   /** Returns the started child in a step's row, if the step belongs to one of the compared runs. */
   #childOf(key: string, state: Uint8Array): Effect | undefined {
-    const [, runNumber] = /^\d+\/step\/(\d+)\./.exec(key) ?? [];
-    const run = Number(runNumber);
+    const run = Number(rowKeys.step.exec(key)?.groups?.run);
     const packed = this.#runs.has(run) ? tryDecode(state) : undefined;
     if (!Array.isArray(packed)) return undefined;
     const { kind, target, sent } = stepLayout.unpack(packed) as StepRecord;
@@ -114,20 +123,22 @@ async function* rowsOf(
 
 /** Returns the number of shards in a row `meta`. A session of another type may have such a key. */
 function shardsIn(key: string, state: Uint8Array): number | undefined {
-  if (!/^\d+\/meta$/.test(key)) return undefined;
+  if (!rowKeys.meta.test(key)) return undefined;
   const { format, blockedAt, versions, shards = defaultShards }: Partial<Meta> = Object(
     tryDecode(state),
   );
-  return [format, blockedAt, versions].includes(undefined) ? undefined : shards;
+  const isWorkflowMeta = format !== undefined && blockedAt !== undefined && versions !== undefined;
+  return isWorkflowMeta ? shards : undefined;
 }
 
 function runOf(key: string, state: Uint8Array): RunRecord | undefined {
-  const packed = /^\d+\/run\//.test(key) ? tryDecode(state) : undefined;
+  const packed = rowKeys.run.test(key) ? tryDecode(state) : undefined;
   return Array.isArray(packed) ? runLayout.unpack(packed) as RunRecord : undefined;
 }
 
 function commitOf(key: string, state: Uint8Array): Effect | undefined {
-  const [, run] = /^\d+\/commit\/(\d+)\./.exec(key) ?? [];
-  const { transaction } = Object(run && tryDecode(state));
+  const run = rowKeys.commit.exec(key)?.groups?.run;
+  if (run === undefined) return undefined;
+  const { transaction } = Object(tryDecode(state));
   return transaction === undefined ? undefined : { run: Number(run), id: transaction };
 }

@@ -41,7 +41,7 @@ export async function* unfinishedRuns(
     for await (const block of read()) {
       if (block.kind === "header") pass.takenAt = block.takenAt;
       if (block.kind !== "sessions" || !workflows.has(block.type)) continue;
-      for (const [key, , state] of block.sessions) {
+      for (const [key, _stateVersion, state] of block.sessions) {
         const run = pass.add(block.type, key, state);
         if (run !== undefined) yield run;
       }
@@ -81,7 +81,7 @@ class Pass {
     if (table === "meta") checkFormat("workflow runs", workflow, (decode(row) as Meta).format);
     if (table === "run") this.#addRun(shard, row);
     if (table !== "step") return undefined;
-    const number = parseInt(rest);
+    const number = parseInt(rest); // A step's key ends with `<run's number>.<index>`.
     const previous = this.#current.get(shard);
     if (previous?.record.number === number) {
       previous.steps.push(stepOf(row));

@@ -56,7 +56,7 @@ export async function* checkRuns(
 
 function versionsOf(code: readonly WorkflowCode[]): Map<string, Versions> {
   const isPair = (it: unknown): boolean => {
-    const [, body] = Array.isArray(it) ? it : [];
+    const [_definition, body] = Array.isArray(it) ? it : [];
     return typeof body === "function";
   };
   if (!Array.isArray(code) || code.length === 0 || !code.every(isPair)) {
@@ -80,6 +80,7 @@ async function checkRun(
   versions: Versions,
   pause: Pause,
 ): Promise<Verdict | undefined> {
+  // A run that has not begun may move up to the next version that the code has.
   const number = hasBegun(record, steps) ? record.version : versionFrom(versions, record.version);
   const version = versions.get(number ?? record.version);
   if (version === undefined) return blockedVerdict(`the code has no version ${record.version}`);
@@ -111,7 +112,9 @@ async function followAdditions(dry: DryRun, guard: RenameGuard): Promise<StepRec
   for (let count = 0; count < maxAddedSteps; count++) {
     await guard.review();
     if (replay.mismatch !== undefined) return added;
-    if (record.ending && !replay.unreached.values().some(needsUndo)) return added;
+    // A run that is ending starts new steps only on its way to a step that it must undo.
+    const startsSteps = !record.ending || replay.unreached.values().some(needsUndo);
+    if (!startsSteps) return added;
     const firstNew = dry.steps.length;
     for (const step of dry.takeOpenedSteps()) {
       if (step.index >= firstNew && hasEffects(step)) added.push(step);

@@ -2,7 +2,9 @@
  * Counts or changes many runs. Each round sends one page's request to every shard that is not done.
  *
  * The cursor of the whole operation joins those of the shards, each as `<shard>.<bound>.<after>`
- * (see `BulkRequest`). A failover repeats no page.
+ * with the last index position that was visited. The _bound_ is the latest number that the shard
+ * had given out at the start. Later runs are skipped, so that the operation ends. A failover
+ * repeats no page.
  */
 import {
   type BulkRunOptions,
@@ -22,6 +24,7 @@ const busyMs = 250;
 
 /** Matches the text of the cursors of all shards. */
 export const bulkCursorPattern: RegExp = /^\d+\.\d+\.[0-9a-z]*(_\d+\.\d+\.[0-9a-z]*)*$/;
+const shardCursorPattern = /^(?<shard>\d+)\.(?<bound>\d+)\.(?<after>\w*)$/;
 
 /** How far the walk through one shard is. */
 interface ShardCursor extends Pick<BulkRequest, "after" | "bound"> {
@@ -84,8 +87,9 @@ function formatCursors(cursors: readonly ShardCursor[]): string {
 
 function parseCursors(text: string, shards: number): ShardCursor[] {
   return text.split("_").map((part) => {
-    const [, shard, bound, after] = /^(\d+)\.(\d+)\.(\w*)$/.exec(part) ?? [];
-    if (Number(shard) < shards) return { shard: Number(shard), bound: Number(bound), after };
+    const { shard, bound, after } = shardCursorPattern.exec(part)?.groups ?? {};
+    const isValid = shard !== undefined && Number(shard) < shards;
+    if (isValid) return { shard: Number(shard), bound: Number(bound), after };
     throw new CallError("invalid_argument", "after: must be the `next` of the previous answer");
   });
 }

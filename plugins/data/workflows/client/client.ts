@@ -1,6 +1,9 @@
 /**
  * Implements `RunClient` and `RunCollection`: each method checks its arguments, and sends requests
  * to the primary of the run's shard. A wait for a result or a reply is a repeated long poll.
+ *
+ * In a deploy, a start or a signal may have to wait for its shard's move to a host with newer code.
+ * `outlastMove` then repeats it with a longer timeout.
  */
 import { decode } from "@mycnet/protocols/codec";
 import {
@@ -249,7 +252,9 @@ async function waitForEnd(
   sinceMs?: number,
 ): Promise<RunOutcome> {
   const spentMs = sinceMs === undefined ? 0 : connection.host.now() - sinceMs;
-  const limitMs = Math.min(timeoutMs, spentMs + (currentCall()?.deadline() ?? Infinity));
+  // A wait inside a handler also ends with that handler's call. Both limits count from `sinceMs`.
+  const callLimitMs = spentMs + (currentCall()?.deadline() ?? Infinity);
+  const limitMs = Math.min(timeoutMs, callLimitMs);
   const answer = await longPoll(connection, limitMs - spentMs, signal, async (options) => {
     const answer = await connection.request(run, "wait", null, options);
     return isFinishedOrStuck(answer) ? answer : undefined;

@@ -23,7 +23,8 @@ const handoverMs = 2000;
 
 /**
  * Returns a number that is higher for newer code. Its integer part is the highest version, and its
- * fraction grows with the signals and replies of that version.
+ * fraction grows with the signals and replies of that version: version 2 with three of them is
+ * 2.75.
  */
 export function codeVersionOf(definitions: readonly WorkflowDefinition[]): number {
   const [latest] = definitions.map((it) => it.workflow).sort((a, b) => b.version - a.version);
@@ -43,12 +44,14 @@ export async function outlastMove<T>(
   try {
     return await send({ idempotencyKey, timeout: requestMs });
   } catch (firstError) {
-    const isRepeatable = idempotencyKey !== undefined ||
-      !partsOf(firstError, "mayHaveRun").mayHaveRun;
-    if (!isTimeout(firstError) || !isRepeatable) throw firstError;
+    if (!isTimeout(firstError)) throw firstError;
+    const mayRunTwice = idempotencyKey === undefined &&
+      partsOf(firstError, "mayHaveRun").mayHaveRun;
+    if (mayRunTwice) throw firstError;
     if (statedReason(firstError) === "awaits_newer_host") {
       return await send({ idempotencyKey, timeout: moveMs });
     }
+    // The first timeout may have fallen into the handover. If this fails too, it was an outage.
     return await send({ idempotencyKey, timeout: handoverMs }).catch((error) => {
       throw isTimeout(error) ? firstError : error;
     });

@@ -98,6 +98,7 @@ async function deliver(
   const [sender, sequence] = batch.from!;
   // A shard drops a batch whose sequence number is not the sender's highest. It may get the batches
   // of several lanes out of order, so each lane counts as a sender of its own.
+  // If lanes and shards are equally many, each shard gets only one lane, which needs no suffix.
   const lane = shards === lanes ? "" : shardOfKey(key, lanes).toString(16).padStart(2, "0");
   const from = [sender + lane, sequence] as const;
   const parts = Map.groupBy(batch.messages, ({ id }) => shardOfKey(id, shards));

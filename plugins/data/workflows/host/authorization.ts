@@ -46,17 +46,20 @@ async function authorizeStart(
 ): Promise<boolean> {
   const newest = Math.max(...versions.keys());
   const newestCode = versions.get(newest)!;
+  // With the gateway's `requireAuthorize`, a call that a function cannot judge is refused.
   const isStrict = currentCall()?.terms?.isStrict === true;
   const start = request.input as Parameters<Requests["start"]>[0];
   const wanted = start.version ?? newest;
-  const number = Math.min(newest, ...versions.keys().filter((it) => it >= wanted));
-  const { definition, authorize } = versions.get(number)!;
+  // The run would start on the wanted version, or else on the next higher one that is hosted.
+  const starting = Math.min(newest, ...versions.keys().filter((it) => it >= wanted));
+  const { definition, authorize } = versions.get(starting)!;
   const parsed = await parseValue(definition.workflow.input, start.input);
   // A start of a newer version cannot run here, but must be let through to have its shard moved.
-  if (parsed.issues !== undefined && wanted <= newest) throw inputError(parsed.issues);
+  const needsNewerHost = wanted > newest;
+  if (parsed.issues !== undefined && !needsNewerHost) throw inputError(parsed.issues);
   const input = parsed.issues === undefined ? parsed.value : start.input;
   const verdict = await authorize!({ ...request, method: "start", input });
-  if (verdict !== true || number === newest) return verdict;
+  if (verdict !== true || starting === newest) return verdict;
   const asNewest = await parseValue(newestCode.definition.workflow.input, start.input);
   // The newest function cannot judge an input of another shape.
   if (asNewest.issues !== undefined) return !isStrict;

@@ -51,19 +51,23 @@ export function changePage(
   const maxChanges = isBusy ? pageChanges.busy : pageChanges.idle;
   const endMs = workflow.parts.host.now() + pageMs;
   const entries = store.list(state, after, pageEntries);
-  // Only a full page has a next one.
-  const [lastPosition] = entries[pageEntries - 1] ?? [];
-  const page: BulkPage = { matched: 0, changed: 0, next: lastPosition };
+  const page: BulkPage = { matched: 0, changed: 0, next: undefined };
   for (const [position, id] of entries) {
     if (isSelected(runs.find(id), position, request)) {
       page.matched++;
       const isChanged = tryChange(change, id);
       if (isChanged) page.changed++;
     }
-    if (page.changed < maxChanges && workflow.parts.host.now() < endMs) continue;
-    page.next = position;
-    page.isBusy = isBusy;
-    break;
+    const isExhausted = page.changed >= maxChanges || workflow.parts.host.now() >= endMs;
+    if (isExhausted) {
+      page.next = position;
+      page.isBusy = isBusy;
+      break;
+    }
+  }
+  if (entries.length === pageEntries) {
+    const [lastPosition] = entries.at(-1)!;
+    page.next ??= lastPosition;
   }
   // This stores only the call's result. The changes of one long run may exceed a log entry, so the
   // page is not atomic.
@@ -73,8 +77,9 @@ export function changePage(
 function isSelected(run: RunRecord | undefined, position: string, request: BulkRequest): boolean {
   const { state, version, since = -Infinity, until = Infinity, bound } = request;
   if (run?.state !== state) return false;
-  // A run that entered the state after the operation began is skipped. A run in progress gets a new
-  // index entry whenever it wakes, so for such a run the number from its start counts.
+  // Runs and index entries take rising numbers, and `bound` is the latest when the operation began.
+  // Later ones are skipped, so that it ends. A run in progress gets a new entry whenever it wakes,
+  // so for such a run the number from its start counts.
   const number = isInProgress(state) ? run.number : numberAt(position);
   return number <= bound && run.changedAt >= since && run.changedAt < until &&
     (version === undefined || run.version === version);

@@ -51,11 +51,12 @@ export function mustStoreUnparsed({ runs: { workflow } }: RunRef, version: numbe
 }
 
 /**
- * Like {@linkcode mustStoreUnparsed}, for a value that its sender has not validated. It is false for a
- * gateway's client, and if a newer host exists: this then requests the move, and the caller retries.
+ * Like {@linkcode mustStoreUnparsed}, for a caller that waits for the answer. Such a caller can
+ * retry, so if a newer host exists, this requests the shard's move there and returns false.
  */
 export function mustStoreCallUnparsed(call: Call, version: number): boolean {
   if (!mustStoreUnparsed(call, version)) return false;
+  // A value from outside the cluster is never stored before a schema has checked it.
   const isFromGateway = call.context.ambient.depth === 0 && requestIdOf(call.context) !== undefined;
   if (isFromGateway) return false;
   const isMoving = call.runs.shard.requestNewerHost();

@@ -35,7 +35,8 @@ export async function startChild(
   }
   const isRetry = run.parent.retries < parent.retries;
   // A finished child that its parent cancels does not run again.
-  const staysFinished = isFinished(run) && (isCancelled || !isRetry);
+  const runsAgain = isRetry && !isCancelled;
+  const staysFinished = isFinished(run) && !runsAgain;
   if (staysFinished) {
     // The parent has not heard of the end, or has forgotten it in a restore.
     await notifyParent(call.runs, isRetry ? { ...run, parent } : run);
@@ -72,7 +73,11 @@ export function childEnded(
 function wasUndone(child: RunRecord, { name, id, step, key, retries }: Parent): boolean {
   const { parent } = child;
   const isSameStep = parent?.name === name && parent.id === id && parent.step === step;
-  if (!isSameStep || parent.key === key || parent.retries >= retries) return false;
+  if (!isSameStep) return false;
+  // An undone step gets a new idempotency key when it is retried. A failed one keeps its key.
+  const isNewExecution = parent.key !== key && parent.retries < retries;
+  if (!isNewExecution) return false;
+  // Only a finished child can be replaced. If it is about to finish, the parent tries again.
   if (isFinished(child)) return true;
   if (child.ending?.isSettled) throw notOwner("the child is just ending", false);
   return false;

@@ -6,6 +6,8 @@
  * until they are acknowledged. In both cases the sender has already committed, so a message cannot
  * be refused: it waits, is stored unparsed, or is dropped with a log line.
  *
+ * A value is stored _unparsed_ if this node lacks the code to read it, as during a deploy.
+ *
  * A caller must see the messages that it has committed. So a request first waits for those that may
  * still be on their way (`beforeRequest`).
  */
@@ -56,6 +58,9 @@ const arrivalMs = 10_000;
 const firstArrivalMs = 250;
 const retryMs = 1000;
 
+type Start = NonNullable<RunMessage["start"]>;
+type Signal = NonNullable<RunMessage["signal"]>;
+
 /** The context of a call in a transaction, whose messages are the state of one session. */
 export type StageContext = StagedContext<StagedBatch | null>;
 
@@ -84,14 +89,15 @@ export class Deliveries {
     if (run === undefined && start !== undefined) {
       runs.workflow.parts.connection.checkFormat(runs.workflow.name, id);
       checkInput(ref, start);
-    } else if (run === undefined && !earlier.some((it) => it.id === id && it.start)) {
-      throw noSuchRun(runs.workflow.name, id);
-    } else if (run !== undefined && signal !== undefined) {
+    } else if (run === undefined) {
+      const isStartedInTransaction = earlier.some((it) => it.id === id && it.start);
+      if (!isStartedInTransaction) throw noSuchRun(runs.workflow.name, id);
+    } else if (signal !== undefined) {
       checkOpen(ref, run);
       checkSignal(ref, run, signal);
     }
     const batch = { messages: [...earlier, message], number: runs.store.nextNumber() };
-    newBatchLimit().add(batch);
+    newBatchLimit().add(batch); // Throws if the transaction has sent too much.
     runs.store.saveMeta({ hasStaged: true });
     context.state = batch;
   }
@@ -166,7 +172,9 @@ export class Deliveries {
 
   async #applyStagedAfter(delayMs: number): Promise<void> {
     const { shard, workflow: { parts: { host } } } = this.#runs;
-    if (delayMs === 0) this.#runs.hasNewMessages = true;
+    // Timeouts wait for the first try, so that a signal that was in time wins, but not for retries.
+    const isFirstTry = delayMs === 0;
+    if (isFirstTry) this.#runs.hasNewMessages = true;
     if (this.#isScheduled) return;
     this.#isScheduled = true;
     await host.sleep(delayMs, shard.signal).catch(() => {});
@@ -234,7 +242,7 @@ export class Deliveries {
  * @throws if a transaction's input is invalid. For a version that is not hosted, its sender's check
  * counts.
  */
-function checkInput(ref: RunRef, start: NonNullable<RunMessage["start"]>): void {
+function checkInput(ref: RunRef, start: Start): void {
   if (mustStoreUnparsed(ref, start.version)) return;
   const { input } = startingVersion(ref, start.version).workflow;
   encodeParsed(input, decode(start.input), () => "the input");
@@ -244,26 +252,20 @@ function checkInput(ref: RunRef, start: NonNullable<RunMessage["start"]>): void 
  * Like `checkInput`. A transaction cannot wait for the shard's move to a host that knows the
  * signal, so such a signal passes.
  */
-function checkSignal(
-  ref: RunRef,
-  run: RunRecord,
-  { name, value }: NonNullable<RunMessage["signal"]>,
-): void {
+function checkSignal(ref: RunRef, run: RunRecord, { name, value }: Signal): void {
   if (mustStoreUnparsed(ref, run.version)) return;
   const { shard, workflow } = ref.runs;
   const isKnown = Object.hasOwn(definitionOf(ref, run.version).workflow.signals ?? {}, name);
-  const mayWait = !isKnown && workflow.parts.connection.storesUnparsed(workflow.name);
-  const isMoving = mayWait && shard.requestNewerHost();
-  if (isMoving) return;
+  if (!isKnown && workflow.parts.connection.storesUnparsed(workflow.name)) {
+    const isMoving = shard.requestNewerHost();
+    if (isMoving) return;
+  }
   const schema = signalSchema(definitionWithSignal(ref, run.version, "signals", name), name);
   encodeParsed(schema, decode(value), () => `the signal "${name}"`);
 }
 
 /** Returns the run of a committed start. If its input is invalid, the run starts as failed. */
-function runOfStart(
-  ref: RunRef,
-  start: NonNullable<RunMessage["start"]>,
-): RunRecord {
+function runOfStart(ref: RunRef, start: Start): RunRecord {
   const { trace, requestId } = start;
   if (mustStoreUnparsed(ref, start.version)) {
     const input: StoredValue = { bytes: start.input, fields: start.fields, isUnparsed: true };
@@ -298,7 +300,7 @@ function runOfStart(
 function storedSignal(
   { runs, id }: RunRef,
   run: RunRecord,
-  { name, value, fields }: NonNullable<RunMessage["signal"]>,
+  { name, value, fields }: Signal,
 ): StoredValue {
   const unparsed: StoredValue = { bytes: value, fields, isUnparsed: true };
   const definition = runs.workflow.versions.get(run.version)?.definition;

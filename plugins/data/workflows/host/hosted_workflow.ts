@@ -169,7 +169,9 @@ export class HostedWorkflow implements WorkflowContext {
     return `the workflow "${this.name}" cannot store changes: ${textOf(refusal)}`;
   }
 
-  /** Why this node's code keeps runs from going on, if it does. See deploy_faults.ts. */
+  /**
+   * Why this node's code newly keeps runs from going on, if it does. That stops a rolling restart.
+   */
   get fault(): string | undefined {
     const faults = Array.from(this.#shards, (it) => it.faults);
     const dropped = faults.map((it) => it.droppedVersion).find(Boolean);
@@ -305,8 +307,10 @@ export class HostedWorkflow implements WorkflowContext {
     const call = { runs, deliveries, policy, longPolls, context, receipt: context, id };
     const answer = (): unknown => {
       if (runs.store.refusal !== undefined) throw runs.store.refusal;
+      // An id that has lost its byte order mark may reach an existing run, but must create none.
       if (context.sessionCall.isKeyMarked && !runs.find(call.id)) throw markedKeyError();
-      // A `permit` is the decision of `authorize`. If the run has changed since, it is renewed.
+      // A `permit` is the decision of `authorize` on a gateway's call, for one state of the run. If
+      // the run has changed since, `authorize` decides again, and this function starts over.
       const state = permit && visibleState(runs, id);
       if (permit?.covers(state) === false) {
         return permit.renew(state).then(() => runs.shard.load([], context, answer));

@@ -7,6 +7,10 @@
  * Before a run lets a timeout win against a job, it must know that the job did not end earlier. It
  * then has the feed _catch up_: the long poll is cancelled, and requests are answered at once until
  * the queue has nothing left. If the queue is down, runs stop waiting for it after a while.
+ *
+ * Requests are numbered. If a run asks while request 7 is in flight, the target is 8, since 7 may
+ * have been answered before the run's time. If 8 returns a full page and 9 the rest, the feed has
+ * caught up, and 10 is a long poll again.
  */
 import { backOff, Condition, onAbort, raceTimeout, textOf } from "../../../../core/mod.ts";
 import type { OutcomePage } from "../../shared/watched_jobs.ts";
@@ -35,7 +39,7 @@ export class JobFeed {
   #catchUpTarget = 1;
   /** Cancels the request in flight, if that is a long poll. */
   #longPoll: AbortController | undefined;
-  /** The queue's history at its last answer. A restore changes it, and ends a long poll. */
+  /** The queue's _history_ at its last answer: an id that a restore changes. */
   #history: string | undefined;
   #lastFailure = "it does not answer";
 
@@ -97,7 +101,7 @@ export class JobFeed {
         acknowledged = positions;
         failures = 0;
       } catch (error) {
-        if (abort.signal.aborted) continue;
+        if (abort.signal.aborted) continue; // A catch-up has cancelled the long poll.
         this.#lastFailure = textOf(error);
         await backOff(host, retries, failures, abort.signal);
         failures++;
@@ -112,6 +116,7 @@ export class JobFeed {
     const number = this.#lastSent;
     const sentAt = store.time;
     const isLongPoll = this.#lastEmptied >= this.#catchUpTarget;
+    // The queue holds a request only if that names the queue's current history.
     const waitsIn = isLongPoll ? this.#history : undefined;
     this.#longPoll = isLongPoll ? abort : undefined;
     const request = { type: workflow.name, shard: shard.number, acknowledged, waitsIn };

@@ -65,11 +65,12 @@ export class JobOutcomes implements JobWatch {
   #handlePage(queue: string, page: OutcomePage): void {
     const { store, shard } = this.#runs;
     if (store.refusal !== undefined) throw store.refusal;
+    // Each side's history is an id that a restore changes.
     const history = `${shard.history} ${page.history}`;
     const known = this.#queues.get(queue)!;
     if (known.history === undefined) this.#save(queue, { ...known, history });
     else if (known.history !== history) this.#startEpoch(queue, history);
-    for (const [, outcome] of page.outcomes) this.#deliver(queue, outcome);
+    for (const [_position, outcome] of page.outcomes) this.#deliver(queue, outcome);
   }
 
   #startEpoch(queue: string, history: string): void {

@@ -4,6 +4,9 @@
  * A retry erases the outcomes of the steps that stopped the run, and of those that were undone. A
  * skip gives the stuck steps an error as their outcome. Each step is saved on its own, so a crash
  * midway is harmless.
+ *
+ * A _stuck_ run waits for an operator, and a _blocked_ one for other code. A step's `order` is the
+ * number of its outcome within the run.
  */
 import {
   countOutcomes,
@@ -29,48 +32,80 @@ const freshProgress: Progress = {
 /** Resets the steps that are to run again, and returns the changes to the run itself. */
 export function prepareRetry(store: RunStore, run: RunRecord): Partial<RunRecord> {
   const steps = [...store.steps(run)];
-  const after = countOutcomes(steps);
-  const reset = (step: StepRecord, changes?: Partial<StepRecord>): void => {
-    const again = {
-      sent: undefined,
-      reply: undefined,
-      watchEpoch: undefined,
-      retries: (step.retries ?? 0) + 1,
-    };
-    store.saveStep(run, Object.assign(step, freshProgress, again, changes));
-  };
-  // A stuck step or undo gets all its attempts again.
+  const outcomeCount = countOutcomes(steps);
   const stuck = stuckSteps(steps);
-  for (const step of stuck) {
-    if (step.undo === undefined) reset(step);
-    else store.saveStep(run, { ...step, undo: { ...step.undo, ...freshProgress } });
-  }
-  // The retry is the operator's decision to risk repeating what a restore has taken back.
-  if (stuck.some((it) => isHeldAsRepeat(it.undo ?? it))) run.mayRepeat = undefined;
+  resetStuck(store, run, stuck);
   if (run.state === "stuck" && stuck.length > 0) return {};
+  if (run.state === "blocked") {
+    // The body has not ended, so a wait that has timed out stays so.
+    const failed = unhandledFailures(run, steps).filter((it) => it.kind !== "signal");
+    resetFailed(store, run, failed, outcomeCount);
+    return {};
+  }
   // If a forced cancellation has interrupted an undo, the retry only finishes the rollback.
-  if (run.state !== "blocked" && steps.some(({ undo }) => undo && undo.endedAt === undefined)) {
-    return { ending: { ...run.ending!, isSettled: undefined } };
-  }
-  // The steps whose failures or timeouts have ended the body run again.
-  for (const step of unhandledFailures(run, steps)) {
-    if (run.state === "blocked" && step.kind === "signal") continue;
-    // A wait gets its whole duration again.
-    const dueAt = step.dueAt && store.time + step.dueAt - step.startedAt;
-    reset(step, { dueAt, startedAt: store.time, order: undefined, after });
-  }
-  if (run.state === "blocked") return {};
+  const hasOpenUndo = steps.some(({ undo }) => undo && undo.endedAt === undefined);
+  if (hasOpenUndo) return { ending: { ...run.ending!, isSettled: undefined } };
+  resetFailed(store, run, unhandledFailures(run, steps), outcomeCount);
   // The undone steps have to take effect again, under new idempotency keys.
   const undone = steps.filter((it) => it.undo !== undefined);
   for (const step of undone) {
     const earlier = { startedAt: step.startedAt, undo: step.undo! };
-    reset(step, { ...nextRound(step), startedAt: store.time, undo: undefined, earlier });
+    reset(store, run, step, {
+      ...nextRound(step),
+      startedAt: store.time,
+      undo: undefined,
+      earlier,
+    });
   }
   // A forced cancellation has left these jobs without further attempts.
   const stopped = steps.filter((it) => it.kind === "job" && it.sent === "cancel" && !it.endedAt);
-  for (const step of stopped) reset(step);
+  for (const step of stopped) reset(store, run, step);
+  // The events that the body emits after an undone step are published again.
   const redoneTurns = run.hasEvents && undone.flatMap((it) => it.order ?? []);
-  return { retriedAfter: after, ending: undefined, redoneTurns };
+  return { retriedAfter: outcomeCount, ending: undefined, redoneTurns };
+}
+
+/** Gives the stuck steps and undos all their attempts again. */
+function resetStuck(store: RunStore, run: RunRecord, stuck: readonly StepRecord[]): void {
+  for (const step of stuck) {
+    if (step.undo === undefined) reset(store, run, step);
+    else store.saveStep(run, { ...step, undo: { ...step.undo, ...freshProgress } });
+  }
+  // The retry is the operator's decision to risk repeating what a restore has taken back.
+  if (stuck.some((it) => isHeldAsRepeat(it.undo ?? it))) run.mayRepeat = undefined;
+}
+
+/**
+ * Makes failed or timed-out steps start anew, so that their outcomes follow all the stored ones.
+ */
+function resetFailed(
+  store: RunStore,
+  run: RunRecord,
+  failed: readonly StepRecord[],
+  outcomeCount: number,
+): void {
+  for (const step of failed) {
+    // A wait gets its whole duration again.
+    const dueAt = step.dueAt && store.time + step.dueAt - step.startedAt;
+    reset(store, run, step, {
+      dueAt,
+      startedAt: store.time,
+      order: undefined,
+      after: outcomeCount,
+    });
+  }
+}
+
+/** Erases a step's outcome, and what it has exchanged with its job or child. */
+function reset(
+  store: RunStore,
+  run: RunRecord,
+  step: StepRecord,
+  changes?: Partial<StepRecord>,
+): void {
+  const unsent = { sent: undefined, reply: undefined, watchEpoch: undefined };
+  const retries = (step.retries ?? 0) + 1;
+  store.saveStep(run, Object.assign(step, freshProgress, unsent, { retries }, changes));
 }
 
 /** Ends the stuck undos and the steps of unknown outcome as failed. */
@@ -80,6 +115,7 @@ export function skipStuck(store: RunStore, run: RunRecord): void {
   let order = countOutcomes(steps);
   const unknown = unhandledFailures(run, steps).filter((it) => it.isUncertain);
   for (const step of stuck.length > 0 ? stuck : unknown) {
+    // The step may have taken effect, so a later retry needs a new idempotency key.
     if (step.undo === undefined) Object.assign(step, nextRound(step));
     const progress = step.undo ?? step;
     const message = `skipped after: ${progress.failures!.at(-1)!.reason}`;

@@ -1,6 +1,6 @@
 /**
  * Makes the runs of a shard consistent after some of its rows were lost with a damaged disk, and an
- * operator has accepted the loss. ../state/store.ts lists the rows.
+ * operator has chosen to go on without them. ../state/store.ts lists the rows.
  *
  * The rows of the runs are the truth, and the indexes and counts are derived from them again. A run
  * that has lost the record of a step becomes stuck, because a replay would repeat that step. Any
@@ -76,7 +76,9 @@ class RunRepair {
     // Delete the rows whose run is gone.
     for (const prefix of ["step/", "commit/", "signal/"]) {
       yield* this.#visit(prefix, (key) => {
-        if (!table.get(`repair/${parseInt(key)}`)) table.set(prefix + key, undefined);
+        // Each of these keys starts with a run's or a signal's number.
+        const number = parseInt(key);
+        if (!table.get(`repair/${number}`)) table.set(prefix + key, undefined);
       });
     }
     yield* this.#visit("status/", (id) => {
@@ -142,7 +144,9 @@ class RunRepair {
   ): Generator<void, { gaps: number[]; isDamaged: boolean; outcomes: number }> {
     const prefix = `step/${run.number}.`;
     const found = new Set<number>();
-    let isDamaged = this.#hasLost(prefix) || (this.#shard.hasUnnamedLosses && !isFinished(run));
+    // If the damage hides which rows are gone, any unfinished run may have lost its last step.
+    const mayHaveLostLastStep = this.#shard.hasUnnamedLosses && !isFinished(run);
+    let isDamaged = this.#hasLost(prefix) || mayHaveLostLastStep;
     let outcomes = 0;
     let last = Math.max(-1, ...run.ending?.steps ?? []);
     for (const key of this.#keys(prefix)) {
@@ -162,8 +166,8 @@ class RunRepair {
   }
 
   /**
-   * Starts a new epoch for a queue, so that its jobs register again (sweep.ts). No history is
-   * empty.
+   * Makes the steps that wait for a queue's jobs ask for their outcomes again, which may be lost.
+   * The empty strings match nothing that a step or the queue has, so this looks like a restore.
    */
   #watchAgain(queue: string): void {
     this.#meta.hasQueues = true;
@@ -180,7 +184,9 @@ class RunRepair {
     run.hasLostSteps = true;
     if (!isFinished(run)) {
       this.#table.set(run.entry!, undefined);
-      run.entry = `stuck/${ordered(time)}${run.entry!.slice(-positionLength)}`;
+      // An index entry is `<state>/<time><number>`. The new one keeps the number, which is unique.
+      const entryNumber = run.entry!.slice(-positionLength);
+      run.entry = `stuck/${ordered(time)}${entryNumber}`;
       run.state = "stuck";
       run.reason = stuckReason;
       run.changedAt = time;

@@ -8,6 +8,10 @@
  *
  * One timer drives the ticks. They also retry blocked runs after a deploy, and delete what has
  * expired.
+ *
+ * A _blocked_ run needs other code, and a _stuck_ one an operator. A _suspect_ is work that may
+ * have crashed a host, and needs one of the node's few slots. A _sweep_ follows a restore, and
+ * wakes the runs whose jobs or children may no longer report their ends.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import {
@@ -134,6 +138,9 @@ export class ShardRuns implements RunHost {
     return step.kind === "job" ? this.jobs.isWatched(step) : this.children.isWatched(step);
   }
 
+  /**
+   * A committed signal may be in a transaction that is not applied yet, or in a session's outbox.
+   */
   lateSignalsMs(id: string): number {
     const { incoming } = this.shard;
     const mayBeStaged = this.hasNewMessages || incoming.isPrepared((it) => mentionsRun(it, id));
@@ -160,6 +167,7 @@ export class ShardRuns implements RunHost {
       store.move(record, "running");
       return this.#start(run);
     }
+    // A run that is overdue keeps its place in the line.
     store.move(record, "waiting", { wakesAt: Math.min(record.wakesAt ?? time, time) });
     this.#tickAt(time);
   }
@@ -190,15 +198,19 @@ export class ShardRuns implements RunHost {
         name + state,
       );
     }
-    if (isFinished(record)) this.workflow.finished[state]++;
-    if (isFinished(record) || state === "stuck") this.waiters.get(id)?.forEach((it) => it(record));
-    if (isFinished(record)) this.#endSubscriptions(record);
-    if (isFinished(record) || run.isClosed) this.changes.changed(id);
+    const hasFinished = isFinished(record);
+    if (hasFinished || state === "stuck") this.waiters.get(id)?.forEach((it) => it(record));
+    if (hasFinished) {
+      this.workflow.finished[state]++;
+      this.#endSubscriptions(record);
+    }
+    if (hasFinished || run.isClosed) this.changes.changed(id);
     this.#tickAt(needsTickNow ? 0 : wakesAt ?? this.store.time + maxSleepMs);
   }
 
   block({ id, number }: RunRecord, reason: string): void {
     const record = this.shard.signal.aborted ? undefined : this.find(id);
+    // Another number means that the run was deleted or has continued as new since.
     if (record?.number !== number || record.state !== "waiting") return;
     this.evict(id);
     this.store.move(record, "blocked", { reason });
@@ -297,7 +309,9 @@ export class ShardRuns implements RunHost {
     const { store, shard } = this;
     const { status, events } = this.workflow.versions.get(version)?.definition.workflow ?? {};
     const key = store.eventsKey(id);
-    if (!hasEvents && (status ?? events) === undefined) return shard.endSubscriptions(key);
+    const mayPublish = hasEvents || status !== undefined || events !== undefined;
+    if (!mayPublish) return shard.endSubscriptions(key);
+    // Subscribers get the last events only once those are committed.
     store.committed().then(() => shard.endSubscriptions(key), () => {});
   }
 
@@ -330,6 +344,7 @@ export class ShardRuns implements RunHost {
       if (this.#takeover.mustWatch(record)) run.watchBody();
       this.#start(run);
     }
+    // The shard's history is an id that changes when it is restored or loses data.
     const { history } = this.shard;
     if (store.meta.history !== history) {
       this.#sweep.restart();
@@ -346,15 +361,22 @@ export class ShardRuns implements RunHost {
     for (let count = 0; count < runsPerTick; count++) {
       if (!this.#hasRoom) return Infinity;
       const waiting = store.first("waiting");
-      const isDue = waiting !== undefined && waiting.at <= store.time;
-      const blocked = !isDue && this.#untriedBlocked > 0 ? store.first("blocked") : undefined;
-      const next = isDue ? waiting : blocked;
-      if (next === undefined) return waiting?.at ?? Infinity;
-      const record = this.find(next.id)!;
-      this.wake(record, this.active(next.id)?.steps ?? [...store.steps(record)]);
-      if (!isDue) this.#untriedBlocked--;
+      if (waiting !== undefined && waiting.at <= store.time) {
+        this.#loadAndWake(waiting.id);
+        continue;
+      }
+      // A run that blocks again goes to the end of the index, so the untried ones are first.
+      const blocked = this.#untriedBlocked > 0 ? store.first("blocked") : undefined;
+      if (blocked === undefined) return waiting?.at ?? Infinity;
+      this.#loadAndWake(blocked.id);
+      this.#untriedBlocked--;
     }
     return 0;
+  }
+
+  #loadAndWake(id: string): void {
+    const record = this.find(id)!;
+    this.wake(record, this.active(id)?.steps ?? [...this.store.steps(record)]);
   }
 
   /** Deletes the finished runs that are beyond the retention. Each takes a second round for its steps. */

@@ -60,17 +60,25 @@ export function signalKeyOf(
 export function hasSignalKey(call: Call, run: RunRecord, key: SignalKey): boolean {
   const { hash } = key;
   const entries = entriesOf(call, run, hash);
-  const recorded = (prefix: string): string | undefined =>
-    entries.find((it) => it.startsWith(prefix))?.slice(prefix.length);
-  const claims = recorded(`${hash}:`);
+  const { claims, value, client } = parseEntries(hash, entries);
   if (claims !== undefined && claims !== key.claims) throw differentClaims(labelOf(call));
-  // Release 9 has recorded no value, and then any value matches.
-  const [value = key.value, client] = recorded(`=${hash}:`)?.split("/") ?? [];
   checkSameClient(labelOf(call), client, key.client);
-  if (value === key.value) return entries.length > 0;
+  // Release 9 has recorded no value, and then any value matches.
+  if (value === undefined || value === key.value) return entries.length > 0;
   const message = `this idempotencyKey was already used for ${labelOf(call)} with another value`;
   const remedy = "Use a new key for a new signal.";
   throw new CallError("invalid_argument", message, { mayHaveRun: true, remedy });
+}
+
+/** Returns the digests that the entries of one key record. */
+function parseEntries(
+  hash: string,
+  entries: readonly string[],
+): Record<"claims" | "value" | "client", string | undefined> {
+  const textAfter = (prefix: string): string | undefined =>
+    entries.find((it) => it.startsWith(prefix))?.slice(prefix.length);
+  const [value, client] = textAfter(`=${hash}:`)?.split("/") ?? [];
+  return { claims: textAfter(`${hash}:`), value, client };
 }
 
 /** Adds a key to a run, which the caller must save. */
@@ -86,13 +94,13 @@ export function withSignalKey(
   { hash, value, claims, client = "" }: SignalKey,
   moveOut: (hash: string, entries: readonly string[]) => void,
 ): string[] {
-  const hashes = entries.filter((it) => !it.includes(":"));
+  const hashes = entries.filter(isBareHash);
   hashes.push(hash);
   for (const old of hashes.splice(0, hashes.length - maxSignalKeys)) {
     moveOut(old, entries.filter((it) => isEntryOf(old, it)));
   }
   const kept = new Set(hashes);
-  const details = entries.filter((it) => it.includes(":") && kept.has(hashIn(it)));
+  const details = entries.filter((it) => !isBareHash(it) && kept.has(hashIn(it)));
   if (claims !== undefined) details.push(`${hash}:${claims}`);
   details.push(`=${hash}:${value}/${client}`);
   return [...details, ...hashes];
@@ -102,8 +110,13 @@ export function withSignalKey(
 function entriesOf({ runs }: Call, run: RunRecord, hash: string): readonly string[] {
   const entries = run.signalKeys ?? [];
   if (entries.includes(hash)) return entries.filter((it) => isEntryOf(hash, it));
+  // Only a full list can have moved keys out.
   if (entries.length < maxSignalKeys) return [];
   return runs.store.replies.get(rowOf(run, hash))?.keyEntries ?? [];
+}
+
+function isBareHash(entry: string): boolean {
+  return !entry.includes(":");
 }
 
 function isEntryOf(hash: string, entry: string): boolean {

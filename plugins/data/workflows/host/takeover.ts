@@ -43,9 +43,13 @@ export class Takeover {
   /** True if a run that is about to go on must record the turns of its body. */
   mustWatch({ losses, state, wakesAt = Infinity }: RunRecord): boolean {
     const { crashedAt } = this.#store.meta;
-    if (losses !== undefined || (state === "running" && this.#followsCrash)) return true;
+    const wasSuspected = losses !== undefined;
+    const wasRunningInCrash = state === "running" && this.#followsCrash;
+    if (wasSuspected || wasRunningInCrash) return true;
     if (crashedAt === undefined) return false;
     // A run that was due before the crash may have been woken without any record of that.
-    return wakesAt <= crashedAt || Math.abs(this.#store.time - crashedAt) < watchMs;
+    const wasDueInCrash = wakesAt <= crashedAt;
+    const isCrashRecent = Math.abs(this.#store.time - crashedAt) < watchMs;
+    return wasDueInCrash || isCrashRecent;
   }
 }

@@ -13,6 +13,9 @@
  * When the body ends or the run is cancelled, the run gets an `ending`. It then waits for the tasks
  * that it still needs, and after a failure or a cancellation undoes its steps in reverse order. The
  * ending is then _settled_, and `#finish` stores the final state.
+ *
+ * A _turn_ is the body's execution from one outcome to its next wait. A run that cannot go on is
+ * _blocked_ if it needs other code, and _stuck_ if it needs an operator.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
@@ -103,6 +106,12 @@ export const maxSleepMs = 60_000;
 /** What the loop does next: go on, stop until it is woken, or go on when the promise resolves. */
 type Next = "continue" | "pause" | Promise<void>;
 
+/** A task whose time has come. */
+interface DueTask {
+  readonly task: Task;
+  readonly at: number;
+}
+
 /** The shard of a run. */
 export interface RunHost
   extends Pick<TaskOwner, "workflow" | "shard" | "store" | "jobs" | "children">, StepWatch {
@@ -141,6 +150,7 @@ export class ActiveRun implements TaskOwner {
   #isDriving = false;
   /** True once `#learnFailedBranches` has run. */
   #knowsFailedBranches = false;
+  /** Set after a crash, to find out whether this body was its cause. */
   #watch: BodyWatch | undefined;
 
   constructor(host: RunHost, record: RunRecord, steps: StepRecord[]) {
@@ -208,7 +218,7 @@ export class ActiveRun implements TaskOwner {
     // A retry waits as long again for a signal that has timed out.
     progress.dueAt = step.kind === "signal" ? step.dueAt : undefined;
     step.reply = undefined;
-    step.isLate = error && this.record.ending && true;
+    step.isLate = error !== undefined && this.record.ending !== undefined ? true : undefined;
     this.bytes += value?.length ?? 0;
     if (progress === step) this.#replay!.ended(step);
     this.store.saveStep(this.record, step);
@@ -266,7 +276,8 @@ export class ActiveRun implements TaskOwner {
     const input = readInput(version.definition, record);
     // A run that is cancelled before its first step needs no input.
     const needsInput = record.ending === undefined || this.steps.length > 0;
-    if (typeof input === "string") {
+    const isUnreadable = typeof input === "string";
+    if (isUnreadable) {
       if (needsInput) return this.#stopRunning("blocked", { reason: input });
     } else if (record.isInputUnparsed) {
       Object.assign(record, inputOf(input));
@@ -301,6 +312,7 @@ export class ActiveRun implements TaskOwner {
     const { record } = this;
     const reason = unsafeChange(replay, record, this.steps);
     if (reason !== undefined) return this.#stopRunning("blocked", { reason });
+    // A new step may be a stored one under another name, which a dry run of the body finds out.
     const trial = this.#renameGuard!.review();
     if (trial !== undefined) return trial;
     const end = record.ending === undefined ? replay.end : undefined;
@@ -315,7 +327,8 @@ export class ActiveRun implements TaskOwner {
     for (const step of replay.revised.splice(0)) this.store.saveStep(record, step);
     // A step that a deploy has added may stand between the body and an undo.
     const unreachedUndo = replay.unreached.values().find(needsUndo);
-    this.#takeOpenedSteps(replay, record.ending === undefined || unreachedUndo !== undefined);
+    const takesNewSteps = record.ending === undefined || unreachedUndo !== undefined;
+    this.#takeOpenedSteps(replay, takesNewSteps);
     this.#applyEffects(replay);
     if (conclusion !== undefined) {
       if (conclusion.ending.state === "failed") logFailure(this, conclusion.error);
@@ -323,16 +336,32 @@ export class ActiveRun implements TaskOwner {
     }
     // One of the new steps has exceeded a limit.
     if (record.ending === undefined && replay.end !== undefined) return "continue";
-    if (record.ending !== undefined) {
-      const canReachUndos = this.#windDown(unreachedUndo);
-      if (!canReachUndos) {
-        const { name } = unreachedUndo!;
+    return this.#schedule(replay, unreachedUndo);
+  }
+
+  /**
+   * Goes on with the tasks, or with the run's ending if none is left.
+   * @param unreachedUndo a step to undo that the body has not reached.
+   */
+  #schedule(replay: Replay, unreachedUndo: StepRecord | undefined): Next {
+    const { record } = this;
+    if (record.ending !== undefined && unreachedUndo !== undefined) {
+      // Only the body knows the undo's function, so its open steps must run to lead it there.
+      for (const task of this.#waiting) task.leadsToUndo = true;
+      const onlyWaits = !this.#waiting.values().some((it) => hasEffects(it.step));
+      if (onlyWaits) {
+        const { name } = unreachedUndo;
         const reason = `the step "${name}" must be undone, but the body now waits before it`;
         return this.#stopRunning("blocked", { reason });
+      }
+    } else if (record.ending !== undefined) {
+      for (const task of this.#waiting) {
+        if (!outlastsBody(record, task)) this.#waiting.delete(task);
       }
     }
     if (this.#waiting.size > 0) return this.#runDueTasks();
     if (this.#inFlight.size > 0) return "pause";
+    // No task is left. A body that has not ended awaits something that will never come.
     if (record.ending === undefined) replay.fail(endlessWait(replay));
     else if (isRollingBack(record)) return this.#rollBack(replay, record.ending);
     else record.ending.isSettled = true;
@@ -348,19 +377,6 @@ export class ActiveRun implements TaskOwner {
     // The last turn may have handled a rejection that was reported earlier.
     if (rejections.unawaited.size > 0) await rejectionEventsFired(this.workflow.parts.host);
     this.#knowsFailedBranches = true;
-  }
-
-  /**
-   * Keeps only the tasks that a run whose body has ended still needs.
-   * @param missed a step to undo that the body has not reached.
-   * @returns false if no task can lead to that step.
-   */
-  #windDown(unreachedUndo: StepRecord | undefined): boolean {
-    for (const task of this.#waiting) {
-      if (unreachedUndo !== undefined) task.leadsToUndo = true;
-      else if (!outlastsBody(this.record, task)) this.#waiting.delete(task);
-    }
-    return unreachedUndo === undefined || this.#waiting.values().some((it) => hasEffects(it.step));
   }
 
   /** Carries out what the body has done without a step. */
@@ -415,7 +431,7 @@ export class ActiveRun implements TaskOwner {
   #runDueTasks(): Next {
     const { record, store: { time }, workflow: { parts } } = this;
     if (parts.isDraining) return this.#stopRunning("waiting", { wakesAt: time });
-    const due: { readonly task: Task; readonly at: number }[] = [];
+    const due: DueTask[] = [];
     let wakesAt = Infinity;
     for (const task of this.#waiting) {
       if (isNeedless(record, task)) {
@@ -428,24 +444,29 @@ export class ActiveRun implements TaskOwner {
     }
     if (this.#waiting.size === 0) return "continue";
     due.sort((a, b) => a.at - b.at);
-    // A timeout waits while a committed signal may still arrive, and an outcome while a job may have
-    // ended before it. See late_signals.ts and outcome_order.ts.
+    // A timeout is put off while a signal that was committed in time may still be on its way.
     const lateMs = due.length === 0 ? 0 : this.#host.lateSignalsMs(record.id);
     const runnable = lateMs === 0 ? due : withoutTimeouts(record, due, this.#waiting);
     if (runnable.length < due.length) {
       wakesAt = Math.min(wakesAt, time + Math.ceil(lateMs));
     }
     let hasOutcome = false;
+    // An outcome is put off while a job may have ended before it, without the run knowing yet.
     for (const { task } of this.#outcomeOrder.admit(runnable, this.#waiting)) {
       // The body may continue as new on the earlier outcome, and must then leave the signal in the
       // inbox.
       if (hasOutcome && task.spec.kind === "signal") break;
-      const reason = this.#runTask(task);
+      const blockReason = this.#runTask(task);
       // An unreadable signal blocks the later outcomes too, or they would win a race against it.
-      if (reason !== undefined) return this.#stopRunning("blocked", { reason });
+      if (blockReason !== undefined) return this.#stopRunning("blocked", { reason: blockReason });
       hasOutcome ||= !this.#inFlight.has(task);
     }
-    if (hasOutcome) return "continue";
+    return hasOutcome ? "continue" : this.#waitUntil(wakesAt, time);
+  }
+
+  /** Waits in memory while work is in flight, and otherwise as a stored run. */
+  #waitUntil(wakesAt: number, time: number): "pause" {
+    const { parts } = this.workflow;
     if (this.#inFlight.size > 0 || this.#outcomeOrder.isWaiting) {
       this.#timer?.[Symbol.dispose]();
       if (wakesAt === Infinity) return "pause";
@@ -485,6 +506,9 @@ export class ActiveRun implements TaskOwner {
     return undefined;
   }
 
+  /**
+   * Ends a task whose outcome is known, such as by the `reply` of its job or child, or starts it.
+   */
   #startOrSettle(task: Task): void {
     const { spec: { kind }, step: { reply } } = task;
     this.#waiting.delete(task);
@@ -549,10 +573,11 @@ export class ActiveRun implements TaskOwner {
         .sort((a, b) => a.step.order! - b.step.order!);
       // If a failed step may have taken effect, undoing the earlier ones could be wrong, here or in
       // a parent. So an operator decides.
-      const step = unhandledFailures(this.record, this.steps).find((it) => it.isUncertain);
-      ending.isUncertain = step && true;
-      if (step && this.#undos.length > 0) {
-        return this.#stopRunning("stuck", { reason: stuckReason({ step, progress: step }) });
+      const uncertain = unhandledFailures(this.record, this.steps).find((it) => it.isUncertain);
+      ending.isUncertain = uncertain === undefined ? undefined : true;
+      if (uncertain !== undefined && this.#undos.length > 0) {
+        const reason = stuckReason({ step: uncertain, progress: uncertain });
+        return this.#stopRunning("stuck", { reason });
       }
     }
     if (this.#undos.length === 0) ending.isSettled = true;

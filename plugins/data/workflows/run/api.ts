@@ -130,6 +130,7 @@ function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
       calls.guardPromise("continueAsNew", () => {
         checkWorkflow("run.continueAsNew", next);
         replay.continueAsNew(value, next);
+        return neverSettles();
       }),
   };
   return withLog(api, calls) as WorkflowRun;
@@ -160,22 +161,20 @@ class BodyCalls {
    * Runs a method that returns a promise. A mistake ends the body with a promise that never
    * settles. It is not thrown, since a loop that caught it would block the node.
    */
-  guardPromise(method: string, call: () => Promise<unknown> | void): Promise<unknown> {
-    const { isInTurn, end } = this.#replay;
-    if (!isInTurn) {
+  guardPromise(method: string, call: () => Promise<unknown>): Promise<unknown> {
+    if (!this.#replay.isInTurn) {
       this.#lateCalls++;
       // A loop that catches these rejections is stopped in the same way after many calls.
-      if (this.#lateCalls <= workflowLimits.steps) {
-        return Promise.reject(this.#reportLateCall(method));
-      }
+      const isLooping = this.#lateCalls > workflowLimits.steps;
+      return isLooping ? neverSettles() : Promise.reject(this.#reportLateCall(method));
     }
+    if (this.#replay.end !== undefined) return neverSettles();
     try {
-      const promise = isInTurn && end === undefined ? call() : undefined;
-      if (promise) return promise;
+      return call();
     } catch (error) {
       this.#replay.fail(error);
+      return neverSettles();
     }
-    return new Promise(() => {});
   }
 
   /** Validates a step that the body has reached, and returns the promise of its outcome. */
@@ -206,16 +205,14 @@ class BodyCalls {
   }
 
   /**
-   * Returns the end of a wait. A number may be `at - Date.now()`, so it counts from the time that
-   * the body has seen.
+   * Returns the end of a wait. A number may be `at - Date.now()`, and a body's clock stands still
+   * at its last outcome. So a number counts from the time that the body has seen.
    */
   timeOf(until: Until): number {
     if (until instanceof Date) return until.getTime();
     const { time } = this.#owner.store;
-    const isNumber = typeof until === "number";
-    const start = isNumber ? this.#replay.shownTime ?? time : time;
-    const ms = isNumber ? until : parseDuration(until);
-    return Math.min(maxTime, start + Math.max(0, Math.ceil(ms)));
+    if (typeof until === "number") return timeAfter(this.#replay.shownTime ?? time, until);
+    return timeAfter(time, parseDuration(until));
   }
 
   signal(signal: string, options: Options): Promise<unknown> {
@@ -236,8 +233,9 @@ class BodyCalls {
   runEffect(method: string, call: () => void): void {
     if (!this.#replay.isInTurn) throw this.#reportLateCall(method);
     try {
-      // The schema of an event may have a random id as a default, which the body never sees.
-      if (this.#replay.end === undefined && !this.#replay.hasPlaceholders) detached(call);
+      if (this.#replay.end !== undefined || this.#replay.hasPlaceholders) return;
+      // `detached` allows randomness: an event's schema may draw an id, which the body never sees.
+      detached(call);
     } catch (error) {
       this.#replay.fail(error);
       throw error;
@@ -271,7 +269,7 @@ class BodyCalls {
     if (!spec.signals!.includes(name)) {
       this.#replay.mismatch ??=
         `"${step.name}" has received the signal "${name}", which it no longer waits for`;
-      return new Promise(() => {});
+      return neverSettles();
     }
     const effects = this.#effects;
     return {
@@ -321,6 +319,14 @@ class BodyCalls {
     this.#owner.block(error.message);
     return Object.assign(error, { nonRetryable: true, breaksRunRule: true });
   }
+}
+
+function timeAfter(start: number, ms: number): number {
+  return Math.min(maxTime, start + Math.max(0, Math.ceil(ms)));
+}
+
+function neverSettles(): Promise<never> {
+  return new Promise(() => {});
 }
 
 function check(kind: string, name: unknown, what: string, value: unknown, rule: OptionRule): void {

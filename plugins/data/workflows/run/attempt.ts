@@ -26,8 +26,8 @@ export async function runAttempt(owner: TaskOwner, task: Task): Promise<void> {
   const { shard, store, workflow: { parts } } = owner;
   // An earlier primary has started an attempt, and has not stored its end.
   if (task.progress.node !== undefined) return recordInterruption(owner, task);
-  const isHeld = holdAfterRestore(owner, task);
-  if (isHeld) return;
+  const isStuckAfterRestore = holdAfterRestore(owner, task);
+  if (isStuckAfterRestore) return;
   const isolation = isolationOfAttempt(task, task.progress.attempts + 1);
   let slot: SuspectSlot | undefined;
   if (isolation !== undefined) {
@@ -35,19 +35,19 @@ export async function runAttempt(owner: TaskOwner, task: Task): Promise<void> {
     task.abort = (reason) => closed.abort(reason);
     slot = await owner.acquireSlot(isolation, closed.signal);
   }
-  // `work` postpones a planned move of the shard until it is disposed of.
-  const work = await shard.startWork(isRepeatable(task));
+  // A planned move of the shard waits until this is disposed of.
+  const moveBlocker = await shard.startWork(isRepeatable(task));
   const ended = owner.isClosed || parts.isDraining
     ? Promise.resolve()
     : storeAndRun(owner, task, slot);
   // A move or stop must wait for the outcome to be appended. The body need not.
   const appended = ended.then(() => store.appended()).catch(() => {});
-  const stored = appended.then(() => {
-    parts.attempts.delete(stored);
-    work[Symbol.dispose]();
+  const released = appended.then(() => {
+    parts.attempts.delete(released);
+    moveBlocker[Symbol.dispose]();
     if (slot !== undefined) releaseWhenCommitted(store, slot);
   });
-  parts.attempts.add(stored);
+  parts.attempts.add(released); // A stop of the node waits for these.
   await ended;
 }
 

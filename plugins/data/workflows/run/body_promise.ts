@@ -9,6 +9,10 @@
  *   stops counting when its race is decided, or when none of its own consumers counts.
  * - A step that has lost a race must not be retried after the body has returned (branches.ts). So
  *   the end of a race marks all sources of its members as losers.
+ *
+ * Take `await Promise.race([run.signal("pay").then(f), run.sleep("limit", "1h")])`. The `await`
+ * wants the race, the race wants the `then`, and that wants the wait. When the sleep ends, the race
+ * is decided: the counts fall to zero along that chain, and the wait takes no signal.
  */
 import type { Branches } from "./branches.ts";
 
@@ -30,8 +34,10 @@ export class BodyPromise<T> implements Promise<T> {
   /** True for a wait, and for a promise that was derived from one. */
   #followsWait = false;
   #isWanted = false;
-  /** True for a derived promise without a consumer, whose callback still wants the value. */
-  #isLastConsumer = false;
+  /**
+   * True for the end of a chain, such as the `then` of an `await`. It is wanted for its callback.
+   */
+  #isChainEnd = false;
   #wantedConsumers = 0;
   #isDecided = false;
   /** If this promise has lost a race: the number of steps that the body had reached then. */
@@ -118,10 +124,11 @@ export class BodyPromise<T> implements Promise<T> {
   #consume(sources: readonly unknown[], wantsValue: boolean): void {
     this.#sources = sources;
     this.#followsWait = sources.some((it) => it instanceof BodyPromise && it.#followsWait);
-    this.#isLastConsumer = wantsValue;
+    this.#isChainEnd = wantsValue;
     this.#updateWanted();
     if (!wantsValue || !this.#followsWait) return;
-    // If a newer wait has replaced one of the sources (signal_waits.ts), that one is needed again.
+    // A newer wait for the same signal may have displaced a wanted one. A new consumer brings it
+    // back.
     for (const it of this.#lineage()) {
       if (it instanceof BodyPromise && it.#isWanted) it.#onWantedChange?.(true);
     }
@@ -135,10 +142,14 @@ export class BodyPromise<T> implements Promise<T> {
       const result = callback(value);
       this.#sources = [result];
       const hasLost = this.#lostAt !== undefined;
+      // The result is wanted only if this promise is. In a loser it stops being the end of a chain,
+      // and gets no consumer in exchange.
       if (result instanceof BodyPromise && (this.#isWanted || hasLost)) {
-        result.#countConsumer(this.#isWanted ? 1 : 0);
+        result.#isChainEnd = false;
+        if (this.#isWanted) result.#wantedConsumers++;
         result.#updateWanted();
       }
+      // What a loser's callback starts has lost too.
       if (hasLost && result instanceof Promise) {
         this.#markAsLoser(this.#lostAt!);
         this.#branches.continueLoser(firstStep);
@@ -174,11 +185,6 @@ export class BodyPromise<T> implements Promise<T> {
     return found;
   }
 
-  #countConsumer(change: number): void {
-    this.#isLastConsumer = false;
-    this.#wantedConsumers += change;
-  }
-
   /**
    * Recomputes `#isWanted`, and passes a change on to the sources. A chain may be too long to
    * recurse.
@@ -186,13 +192,14 @@ export class BodyPromise<T> implements Promise<T> {
   #updateWanted(): void {
     const changed: BodyPromise<unknown>[] = [this];
     for (const it of changed) {
-      const isWanted = !it.#isDecided && (it.#isLastConsumer || it.#wantedConsumers > 0);
+      const isWanted = !it.#isDecided && (it.#isChainEnd || it.#wantedConsumers > 0);
       if (isWanted === it.#isWanted) continue;
       it.#isWanted = isWanted;
       it.#onWantedChange?.(isWanted);
       for (const source of it.#sources) {
         if (!(source instanceof BodyPromise)) continue;
-        source.#countConsumer(isWanted ? 1 : -1);
+        source.#isChainEnd = false;
+        source.#wantedConsumers += isWanted ? 1 : -1;
         changed.push(source);
       }
     }

@@ -35,6 +35,7 @@ export class BodyWatch {
     const isolation = isolationOf(record.losses);
     if (isolation !== undefined) {
       this.#slot = await this.#owner.acquireSlot(isolation, signal);
+      // This only names the slot's holder. The body's turns run while the slot is held.
       this.#slot.run({ label: `a run of "${workflow.name}"` }, () => {});
     }
     signal.throwIfAborted();

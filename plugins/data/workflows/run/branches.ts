@@ -8,6 +8,11 @@
  * while a losing branch is pending, a step counts as possibly its own if it was reached before the
  * race ended, or follows from such a step. A step's _origin_ tracks that. Such steps are abandoned
  * too, but are reported as _doubtful_, since they may belong to another branch.
+ *
+ * Say that the body races an async function, which awaits step 0, against a sleep, step 1. The
+ * sleep wins when 2 steps are reached, so origins below 2 are doubtful. A step that the function
+ * starts on the outcome of step 0 inherits origin 0. One that the body starts after the race has
+ * its own number.
  */
 import type { Task } from "./task.ts";
 
@@ -36,7 +41,7 @@ export class Branches {
   /** In the order in which their races ended. */
   readonly #losers: LosingBranch[] = [];
   #reached = 0;
-  /** The origin of the step whose outcome the body got last, if that step may be a loser's. */
+  /** The origin that new steps inherit from the latest outcome. It is infinite if there is none. */
   #turnOrigin = Infinity;
 
   /** The number of steps that the body has reached. */
@@ -54,9 +59,9 @@ export class Branches {
    */
   abandonLosers(): void {
     for (const [promise, { task, origin, hasLostRace }] of this.#open) {
-      const isCertain = hasLostRace || task.spec.kind === "signal";
-      if (!isCertain && !this.#mayHaveLost(origin)) continue;
-      if (!isCertain && needsRun(task)) this.doubtful.push(task);
+      const isSurelyUnwanted = hasLostRace || task.spec.kind === "signal";
+      if (!isSurelyUnwanted && !this.#mayHaveLost(origin)) continue;
+      if (!isSurelyUnwanted && needsRun(task)) this.doubtful.push(task);
       task.isAbandoned = true;
       this.#open.delete(promise);
     }
@@ -100,6 +105,7 @@ export class Branches {
    * Called after a loser's callback has run. The steps from number `first` on may be that loser's.
    */
   continueLoser(first: number): void {
+    // Origin 0 precedes every race, so it is doubtful exactly while any loser is pending.
     if (!this.#mayHaveLost(0)) return;
     this.#turnOrigin = 0;
     for (const step of this.#open.values()) {
@@ -110,12 +116,13 @@ export class Branches {
   /** True if a step of this origin may belong to a losing branch that is still pending. */
   #mayHaveLost(origin: number): boolean {
     const losers = this.#losers;
+    // The latest pending loser covers the most steps, so only it matters.
     while (losers.at(-1)?.isPending === false) losers.pop();
     return origin < (losers.at(-1)?.reached ?? 0);
   }
 }
 
 /** True for a step that only this run can finish. */
-function needsRun({ spec: { kind }, isCancelled }: Task): boolean {
-  return (kind === "step" || kind === "transaction") && !isCancelled;
+function needsRun({ spec: { kind }, isCancelledByBody }: Task): boolean {
+  return (kind === "step" || kind === "transaction") && !isCancelledByBody;
 }

@@ -16,19 +16,19 @@ import { isUndo, type Task, taskLabel } from "./task.ts";
  */
 export function isCancelled(run: RunRecord, task: Task): boolean {
   if (isUndo(task)) return false;
-  return task.isCancelled === true || (isRollingBack(run) && !task.leadsToUndo);
+  if (task.isCancelledByBody) return true;
+  return isRollingBack(run) && !task.leadsToUndo;
 }
 
 /** True if a task's attempt in flight is to be aborted. */
 export function isAborted(run: RunRecord, task: Task): boolean {
   const { kind, options } = task.spec;
-  const mayAbort = task.isCancelled === true || options?.abortable === true;
+  const mayAbort = task.isCancelledByBody === true || options?.abortable === true;
   return mayAbort && kind !== "transaction" && isCancelled(run, task);
 }
 
 /**
- * True if the run must learn whether a task took effect. Only an aborted one without an undo is
- * exempt.
+ * True if the run must learn whether a task took effect: to undo it, or since it is not aborted.
  */
 export function needsCertainty(run: RunRecord, task: Task): boolean {
   return task.step.hasUndo === true || !isAborted(run, task);
@@ -42,8 +42,10 @@ export function cancelledError(task: Task): MycnetError {
 /** True if a cancelled task must still be seen through, because it may have taken effect. */
 export function mustFinish(run: RunRecord, task: Task): boolean {
   const { step } = task;
-  const isUnderWay = step.node !== undefined || step.target !== undefined;
-  return mayHaveEffect(step) && (isUnderWay || needsCertainty(run, task));
+  if (!mayHaveEffect(step)) return false;
+  const hasRunningAttempt = step.node !== undefined;
+  const hasJobOrChild = step.target !== undefined;
+  return hasRunningAttempt || hasJobOrChild || needsCertainty(run, task);
 }
 
 /**
@@ -52,7 +54,8 @@ export function mustFinish(run: RunRecord, task: Task): boolean {
  */
 export function isUnwanted(run: RunRecord, task: Task): boolean {
   if (!isCancelled(run, task)) return false;
-  const mustFindOut = task.step.isUncertain === true && needsCertainty(run, task);
-  const isRequested = task.isCancelled === true || run.ending?.state === "cancelled";
-  return !mustFindOut && (isRequested || isAborted(run, task));
+  const mustLearnEarlierEffect = task.step.isUncertain === true && needsCertainty(run, task);
+  if (mustLearnEarlierEffect) return false;
+  const isCancelledOnPurpose = task.isCancelledByBody === true || run.ending?.state === "cancelled";
+  return isCancelledOnPurpose || isAborted(run, task);
 }

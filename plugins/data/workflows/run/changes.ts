@@ -5,6 +5,9 @@
  * evidence of a change. Most are harmless, but not a step that may need its undo, a received signal
  * that a new wait would miss, or an unnamed step whose outcome would go to another. Then the run
  * blocks, and the functions here return the reason. Renames are left to renames.ts.
+ *
+ * A step's `change` is `added` if a deploy has put it at a place that the run had passed, and
+ * `skipped` if an earlier replay has already gone on without it.
  */
 import { decode } from "@mycnet/protocols/codec";
 import { type OptionRule, textOf } from "../../../../core/mod.ts";
@@ -12,6 +15,8 @@ import { isUnstored, needsUndo, type RunRecord, type StepRecord } from "../state
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import { userId } from "../../shared/jobs.ts";
 import type { Replay } from "./replay.ts";
+
+const signalStepName = /^@signal:(?<signal>.*)#\d+$/;
 
 /** The rule of the option `renamedFrom`. */
 export const formerNames: OptionRule = {
@@ -93,8 +98,7 @@ function describeLostSignal({ opened, unreached }: Replay): string | undefined {
 function receivedSignalOf({ kind, name, value }: StepRecord): string | undefined {
   if (kind !== "signal" || value === undefined) return undefined;
   // `run.signal` has the signal's name in the step's name, and `run.receive` in its value.
-  const [, inName] = /^@signal:(.*)#\d+$/.exec(name) ?? [];
-  return inName ?? (decode(value) as { name: string }).name;
+  return signalStepName.exec(name)?.groups?.signal ?? (decode(value) as { name: string }).name;
 }
 
 /** Describes an unreached step that a rollback could no longer undo. */
@@ -105,7 +109,8 @@ export function describeLostUndo({ name }: StepRecord): string {
 
 /**
  * Detects the removal of one of several unnamed steps of a kind. They are numbered, so each later
- * one would get the outcome of its predecessor, and the last number stays unreached.
+ * one would get the outcome of its predecessor. If the first of two `run.now()` is removed, the
+ * second becomes `@now#1`, and the body passes the stored `@now#2` on its way to the next step.
  */
 function describeRemovedSibling(
   { reached, unreached }: Replay,
@@ -116,8 +121,9 @@ function describeRemovedSibling(
   const isUnnamed = name.startsWith("@");
   if (!isUnnamed || run.retriedAfter) return undefined;
   const firstSibling = name.replace(/\d+$/, "1");
-  const wasSkipped = index + 1 < steps.length && !unreached.has(steps[index + 1].name);
-  if (!reached.has(firstSibling) || !wasSkipped) return undefined;
+  const nextStep = steps.at(index + 1);
+  const wasPassed = nextStep !== undefined && !unreached.has(nextStep.name);
+  if (!reached.has(firstSibling) || !wasPassed) return undefined;
   return `one of several run.${kind}() was removed ("${name}" is not reached)`;
 }
 

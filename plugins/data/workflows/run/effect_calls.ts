@@ -1,7 +1,8 @@
 /**
  * The methods of `run` that create no step: `cancel`, `setStatus`, `emit`, and a signal's `reply`
  * and `refuse`. They check their arguments, and note their effects for the run to carry out
- * (effects.ts).
+ * (effects.ts). A _turn_ is the body's execution from one outcome to its next wait, and has that
+ * outcome's number.
  */
 import { didYouMean, invalidOption } from "../../../../core/mod.ts";
 import type { RunRecord } from "../state/records.ts";
@@ -34,8 +35,8 @@ export class EffectCalls {
         `the body has started no step ${JSON.stringify(name)}${hint}`,
       );
     }
-    if (task.step.endedAt !== undefined || task.isCancelled) return;
-    task.isCancelled = true;
+    if (task.step.endedAt !== undefined || task.isCancelledByBody) return;
+    task.isCancelledByBody = true;
     effects.cancelled.push(task);
   }
 
@@ -70,6 +71,7 @@ export class EffectCalls {
    */
   get #isNewTurn(): boolean {
     const { turn, followsAddition } = this.#replay;
-    return (turn > this.#publishedTurn && !followsAddition) || this.#redoneTurns.has(turn);
+    if (this.#redoneTurns.has(turn)) return true;
+    return turn > this.#publishedTurn && !followsAddition;
   }
 }

@@ -31,6 +31,7 @@ type Run = TaskOwner & { readonly steps: readonly StepRecord[] };
 /** The errors that the language itself throws. A step's error is never of these classes. */
 const bugClasses = [TypeError, ReferenceError, RangeError, SyntaxError, URIError];
 const maxReasonLength = 500;
+const firstStackFrame = /\n\s+(?<frame>at .{1,300})/;
 
 /** What the end of a body means for its run. */
 export interface Conclusion {
@@ -45,17 +46,18 @@ export interface Conclusion {
 export function endingOf(workflow: Workflow, replay: Replay, end: BodyEnd): Conclusion {
   const { version } = replay;
   if (end.state === "failed") {
-    const isMistake = !end.isThrown || isBug(end.error) || isBugOfStep(end.error);
-    return failedWith(version, end.error, isMistake);
+    const hasBrokenRule = !end.isThrown;
+    const isMistake = hasBrokenRule || isBug(end.error) || isBugOfStep(end.error);
+    return isMistake ? mistakeOf(version, end.error) : failureOf(end.error);
   }
   const unawaited = replay.unawaitedErrors.filter((it) => codeOf(it) !== "cancelled");
   if (unawaited.length > 0 && version.definition.workflow.blockOnBugs !== false) {
-    return failedWith(version, unawaitedFailure(replay, unawaited[0]), true);
+    return mistakeOf(version, unawaitedFailure(replay, unawaited[0]));
   }
   try {
     return { ending: successOf(workflow, version, end) };
   } catch (error) {
-    return failedWith(version, error, true);
+    return mistakeOf(version, error);
   }
 }
 
@@ -89,11 +91,17 @@ function successOf(
   return { state, version, value: bytes, fields };
 }
 
-function failedWith({ definition }: Version, error: unknown, isMistake: boolean): Conclusion {
-  const stored = storedError(error);
-  const ending: Ending = { state: "failed", error: stored, steps: stepsOfError(error) };
-  if (!isMistake || definition.workflow.blockOnBugs === false) return { ending, error };
-  const text = `${stored.name}: ${stored.message.slice(0, maxReasonLength)}${placeOf(error)}`;
+function failureOf(error: unknown): Conclusion {
+  const ending: Ending = { state: "failed", error: storedError(error), steps: stepsOfError(error) };
+  return { ending, error };
+}
+
+/** Like `failureOf`, but the run blocks unless its workflow has opted out. */
+function mistakeOf({ definition }: Version, error: unknown): Conclusion {
+  const { ending } = failureOf(error);
+  if (definition.workflow.blockOnBugs === false) return { ending, error };
+  const { name, message } = ending.error!;
+  const text = `${name}: ${message.slice(0, maxReasonLength)}${placeOf(error)}`;
   // A step's failure is stored, so the fixed code alone does not run it again.
   const hasFailedStep = [error, partsOf(error, "cause").cause].some((it) =>
     stepsOfError(it).length > 0
@@ -107,7 +115,7 @@ function failedWith({ definition }: Version, error: unknown, isMistake: boolean)
 /** Returns where the language has thrown an error, for the end of a message. */
 function placeOf(error: unknown): string {
   if (!isBug(error)) return "";
-  const [, frame] = /\n\s+(at .{1,300})/.exec(stackOf(error)) ?? [];
+  const frame = firstStackFrame.exec(stackOf(error))?.groups?.frame;
   return frame === undefined ? "" : `, ${frame}`;
 }
 
@@ -164,9 +172,12 @@ export function reportUnawaited(
   if (failed.length === 0) return undefined;
   return rejectionEventsFired(workflow.parts.host).then(() => {
     const rejected = new Set(replay?.rejections.unawaited.values().flatMap(stepsOfError));
-    const step = failed.find((it) =>
-      it.endedAt === undefined || it.isLate || rejected.has(it.index) || replay?.isUndelivered(it)
-    );
+    const isUnseenByBody = (it: StepRecord): boolean => {
+      const awaitsRetry = it.endedAt === undefined;
+      const hasFailedAfterBody = it.isLate === true || replay?.isUndelivered(it) === true;
+      return awaitsRetry || hasFailedAfterBody || rejected.has(it.index);
+    };
+    const step = failed.find(isUnseenByBody);
     if (step === undefined) return undefined;
     const error = textOf(step.error?.message ?? step.failures!.at(-1)!.reason);
     const remedy = "Await the step, so that it is retried and its error reaches the body.";

@@ -5,6 +5,10 @@
  * - Then the error goes to the body.
  * - But the task becomes _stuck_, and waits for an operator, if it is an undo, or if its effect is
  *   _uncertain_ and matters: it has an undo, or is a transaction.
+ *
+ * A _task_ is a step or its undo. A _loss_ is an attempt during which the host crashed. A task with
+ * several in a row is a _suspect_, and runs apart from others. If it crashes a host even then, it
+ * is _set aside_: it becomes stuck too.
  */
 import {
   errorFields,
@@ -101,6 +105,7 @@ export function recordInterruption(owner: TaskOwner, task: Task): void {
   if (!hasKilledHost) {
     const message = `the attempt was interrupted, because "${node}" failed or gave up the run`;
     const error = new MycnetError("unavailable", message);
+    // A planned move of the shard uses up no attempt, unless the step may run only once.
     const kind = !isLost && isRepeatable(task) ? "moved" : "interrupted";
     return recordFailure(owner, task, { kind, error });
   }
@@ -175,27 +180,46 @@ function isUncertainAfter({ record }: TaskOwner, task: Task, kind: Failure["kind
 
 /** Stores a failed attempt and its consequence. */
 export function recordFailure(owner: TaskOwner, task: Task, { kind, error }: Failure): void {
-  const { store, record, workflow: { parts: { host } } } = owner;
-  const { spec, step, progress } = task;
-  const isTransaction = spec.kind === "transaction";
+  const { progress } = task;
   const postponedMs = postponementMs(owner, task, { kind, error });
   const isPostponed = postponedMs !== undefined;
-  if (isPostponed || (kind === "aborted" && !progress.isUncertain)) endAttempt(progress);
+  const isCleanAbort = kind === "aborted" && !progress.isUncertain;
+  if (isPostponed || isCleanAbort) endAttempt(progress);
   else noteFailure(owner, task, error);
+  // An attempt that has ended by itself breaks a series of crashes.
   if (kind !== "interrupted" && kind !== "moved") progress.losses = undefined;
-  const isUncertain = isUncertainAfter(owner, task, kind);
-  progress.isUncertain = isUncertain || undefined;
+  progress.isUncertain = isUncertainAfter(owner, task, kind) || undefined;
   if (isPostponed) return postpone(owner, task, postponedMs);
-  const limit = attemptsOf(task) + (isTransaction && isUncertain ? commitChecks : 0);
-  if (kind !== "fatal" && kind !== "unrecorded" && progress.attempts < limit) {
-    const initial = parseDuration(spec.options?.backoff ?? defaultBackoffMs);
-    const waitMs = retryLaterOf(error, store.time)?.delayMs ??
-      retryDelayMs(initial, progress.attempts, host.random());
-    progress.dueAt = store.time + (kind === "interrupted" ? 0 : Math.ceil(waitMs));
-  } else if (isUndo(task) || (isUncertain && (step.hasUndo || isTransaction))) {
-    progress.isStuck = true;
-  } else {
-    return owner.settle(task, { error: storedError(error) });
-  }
-  store.saveStep(record, step);
+  if (mayRetry(task, kind)) progress.dueAt = nextAttemptTime(owner, task, { kind, error });
+  else if (needsOperator(task)) progress.isStuck = true;
+  else return owner.settle(task, { error: storedError(error) });
+  owner.store.saveStep(owner.record, task.step);
+}
+
+function mayRetry(task: Task, kind: Failure["kind"]): boolean {
+  if (kind === "fatal" || kind === "unrecorded") return false;
+  const { spec, progress } = task;
+  const mayHaveCommitted = spec.kind === "transaction" && progress.isUncertain;
+  return progress.attempts < attemptsOf(task) + (mayHaveCommitted ? commitChecks : 0);
+}
+
+/** An attempt that its host's end has interrupted is repeated without a backoff. */
+function nextAttemptTime(
+  { store, workflow }: TaskOwner,
+  { spec, progress }: Task,
+  { kind, error }: Failure,
+): number {
+  const initialMs = parseDuration(spec.options?.backoff ?? defaultBackoffMs);
+  const waitMs = retryLaterOf(error, store.time)?.delayMs ??
+    retryDelayMs(initialMs, progress.attempts, workflow.parts.host.random());
+  return store.time + (kind === "interrupted" ? 0 : Math.ceil(waitMs));
+}
+
+/**
+ * True if a task without further attempts becomes stuck, and does not give its error to the body.
+ */
+function needsOperator(task: Task): boolean {
+  if (isUndo(task)) return true;
+  const effectMatters = task.step.hasUndo === true || task.spec.kind === "transaction";
+  return task.progress.isUncertain === true && effectMatters;
 }

@@ -52,6 +52,7 @@ export async function sendToQueue(owner: TaskOwner, task: Task): Promise<undefin
   const { record, shard, workflow, jobs } = owner;
   const { spec: { input, options: { key, priority } = {} }, step } = task;
   const { name, id } = step.target!;
+  // The epoch changes with a restore, after which the step must register its watch again.
   const epoch = jobs.epochOf(name);
   const feed = jobs.feedOf(name);
   // Fail at once while the queue is down. Otherwise each run would stay in memory until its
@@ -61,12 +62,13 @@ export async function sendToQueue(owner: TaskOwner, task: Task): Promise<undefin
   const stop = isCancelled(record, task)
     ? { aborts: isAborted(record, task), needsCertainty: needsCertainty(record, task) }
     : undefined;
+  const wasSent = step.sent !== undefined;
   const watch = {
     watcher: { type: workflow.name, shard: shard.number, tag },
     // A job that a restore has removed is added again, unless it is stopped or may run only once.
-    wasAdded: step.sent !== undefined && (stop !== undefined || queueOf(task).queue.attempts === 1),
+    wasAdded: wasSent && (stop !== undefined || queueOf(task).queue.attempts === 1),
     // The job keeps its id when an operator retries the step, because that is its idempotency key.
-    retries: step.sent === undefined && Boolean(step.retries),
+    retries: !wasSent && Boolean(step.retries),
     stop,
   };
   try {

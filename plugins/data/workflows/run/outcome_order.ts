@@ -4,7 +4,7 @@
  * A queue reports a job's end later than it happens, and much later after an outage. Without this,
  * a deadline could win a race against a job that was in time. So before a sleep, a signal or a
  * reply goes to the body, the queues of the run's open jobs _catch up_ to its time
- * (../host/job_feed.ts).
+ * by reporting all jobs that have ended until then.
  */
 import { isOutcome } from "./late_signals.ts";
 import type { JobWatch, Task } from "./task.ts";
@@ -16,7 +16,7 @@ export class OutcomeOrder {
   readonly #jobs: JobWatch;
   readonly #wake: () => void;
   /** The tasks for which the queues have caught up already. */
-  #cleared: WeakSet<Task> | undefined;
+  #caughtUp: WeakSet<Task> | undefined;
 
   /** @param wake is called when the queues have answered. */
   constructor(jobs: JobWatch, wake: () => void) {
@@ -39,6 +39,7 @@ export class OutcomeOrder {
     for (const { step } of open) {
       if (step.reply === undefined && this.#jobs.isWatched(step)) queues.add(step.target!.name);
     }
+    // The outcomes after a delayed one wait too, so that they keep their order.
     const first = outcomes.findIndex(({ task, at }) => this.#mayBeOvertaken(task, at, queues));
     if (first < 0) return due;
     const delayed = new Set(outcomes.slice(first).map(({ task }) => task));
@@ -46,8 +47,11 @@ export class OutcomeOrder {
     return due.filter(({ task }) => !delayed.has(task));
   }
 
+  /**
+   * True if a job in one of these queues may have ended before a task's time, unknown to the run.
+   */
   #mayBeOvertaken(task: Task, at: number, queues: ReadonlySet<string>): boolean {
-    if (this.#cleared?.has(task)) return false;
+    if (this.#caughtUp?.has(task)) return false;
     // One queue reports its outcomes in order.
     const ownQueue = task.spec.kind === "job" ? task.step.target!.name : undefined;
     return queues.values().some((it) => it !== ownQueue && this.#jobs.feedOf(it).needsCatchUp(at));
@@ -56,8 +60,8 @@ export class OutcomeOrder {
   async #catchUp(queues: ReadonlySet<string>, delayed: ReadonlySet<Task>): Promise<void> {
     this.isWaiting = true;
     await Promise.all(queues.values().map((it) => this.#jobs.feedOf(it).catchUp()));
-    this.#cleared ??= new WeakSet();
-    for (const task of delayed) this.#cleared.add(task);
+    this.#caughtUp ??= new WeakSet();
+    for (const task of delayed) this.#caughtUp.add(task);
     this.isWaiting = false;
     this.#wake();
   }

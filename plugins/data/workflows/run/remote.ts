@@ -4,6 +4,10 @@
  * The step first commits its `target`, the id of the job or child, and then sends a request. The
  * request is repeated with a backoff until it is accepted, which `sent` records. The target reports
  * its end by itself, so the run can leave memory meanwhile. A later request may cancel it.
+ *
+ * A restore may make the target forget that. So the step records the target's _epoch_, which
+ * changes with each restore, and is _watched_ only while that is current. Otherwise it sends its
+ * request again.
  */
 import { crc32 } from "node:zlib";
 import { decode } from "@mycnet/protocols/codec";
@@ -30,10 +34,10 @@ const timeout = 10_000;
 
 /** Sends a task's next request, and stores its effect. */
 export async function sendRemoteRequest(owner: TaskOwner, task: Task): Promise<void> {
-  const { store, record, workflow } = owner;
+  const { store, record } = owner;
   const { spec: { kind, target, options, input }, step } = task;
-  const isHeld = holdAfterRestore(owner, task);
-  if (isHeld) return;
+  const isStuckAfterRestore = holdAfterRestore(owner, task);
+  if (isStuckAfterRestore) return;
   const stopping = new AbortController();
   const { signal } = stopping;
   task.abort = (reason) => stopping.abort(reason);
@@ -54,21 +58,31 @@ export async function sendRemoteRequest(owner: TaskOwner, task: Task): Promise<v
     const isRefused = step.sent === undefined && hasTrait(error, "badRequest");
     return { kind: isRefused ? "fatal" : "failed", error };
   };
-  // Undefined if the target has accepted the request.
   const end = await traced(owner, task, () => send(owner, task, signal).catch(toFailure));
-  if (signal.aborted) return;
-  if (end?.kind === "completed") return owner.settle(task, { value: end.value });
-  if (end !== undefined && end.kind !== "failed") return recordFailure(owner, task, end);
-  if (end !== undefined) {
-    noteFailure(owner, task, end.error);
-    const code = codeOf(end.error) ?? "internal";
-    workflow.report(
-      `a run of "${workflow.name}" waits for "${step.target.name}" (${code}); ` +
-        "this node's log has the error",
-    );
+  if (!signal.aborted) storeAnswer(owner, task, end);
+}
+
+/** @param end undefined if the target has accepted the request. */
+function storeAnswer(owner: TaskOwner, task: Task, end: AttemptEnd | undefined): void {
+  const { store, record, workflow } = owner;
+  const { step } = task;
+  switch (end?.kind) {
+    case undefined:
+      step.dueAt = undefined;
+      return store.saveStep(record, step);
+    case "completed": // A simulation has answered in place of the target.
+      return owner.settle(task, { value: end.value });
+    case "failed": // The target cannot be reached. The request is repeated without a limit.
+      noteFailure(owner, task, end.error);
+      workflow.report(
+        `a run of "${workflow.name}" waits for "${step.target!.name}" ` +
+          `(${codeOf(end.error) ?? "internal"}); this node's log has the error`,
+      );
+      step.dueAt = retryTime(owner, step.failures!.length - 1);
+      return store.saveStep(record, step);
+    default:
+      return recordFailure(owner, task, end!);
   }
-  step.dueAt = end && retryTime(owner, step.failures!.length - 1);
-  store.saveStep(record, step);
 }
 
 /** Returns when a failed request is sent again. */

@@ -35,7 +35,7 @@ export class RenameGuard {
 
   /**
    * Looks at the new steps of a replay that has run out of outcomes. Returns undefined if they may
-   * start, or else a trial, after which the caller looks at the replay again.
+   * start. Otherwise the caller awaits the promise, checks `mismatch`, and calls this again.
    */
   review(): Promise<void> | undefined {
     const replay = this.#replay;
@@ -106,6 +106,7 @@ export class RenameGuard {
     const candidate = starting.find((it) => !it.spec.options?.isNew);
     if (!record.retriedAfter || candidate === undefined) return undefined;
     const lastReached = steps.findLastIndex((it) => !unreached.has(it.name));
+    // A step beyond the body's progress whose name occurs less often in the source than it did.
     const gone = steps.slice(lastReached + 1).find((step) =>
       hasActed(step) && version.countLiterals(step.name) < (step.literals ?? 0)
     );
@@ -126,10 +127,11 @@ export class RenameGuard {
   #isStillInSource({ name, literals }: StepRecord, candidates: readonly Task[]): boolean {
     const { countLiterals } = this.#replay.version;
     if (literals === undefined || countLiterals(name) < literals) return false;
-    // A helper may now add a prefix or a suffix to the literal.
-    return !candidates.some(({ step }) =>
+    // A helper may now turn the literal "charge" into the name "eu/charge".
+    const isPartOfComputedName = candidates.some(({ step }) =>
       step.name.includes(name) && countLiterals(step.name) === 0
     );
+    return !isPartOfComputedName;
   }
 
   async #tryAdditions(candidates: readonly Task[], missing: readonly StepRecord[]): Promise<void> {

@@ -44,7 +44,7 @@ class ReachedStep implements Task {
   readonly outcome: PromiseWithResolvers<unknown> = Promise.withResolvers();
   abort: Task["abort"];
   interrupt: Task["interrupt"];
-  declare isCancelled?: true;
+  declare isCancelledByBody?: true;
   declare isReplaced?: boolean;
   declare isAbandoned?: true;
   declare isUnawaited?: boolean;
@@ -109,7 +109,7 @@ export class Replay {
   /** The time that `Date` has shown in this turn, unless the body has used `run.now` since. */
   shownTime: number | undefined;
   end: BodyEnd | undefined;
-  /** The first sign that the code no longer fits the stored steps. See also changes.ts. */
+  /** The first sign that the code no longer fits the stored steps. The run then blocks. */
   mismatch: string | undefined;
   isInTurn = false;
   /** True once a dry run has given the body a made-up result. */
@@ -123,7 +123,7 @@ export class Replay {
   readonly #undelivered = new Map<number, StepRecord>();
   /** The reached steps that have an outcome which the body has not got, by order. */
   readonly #ready = new Map<number, ReachedStep>();
-  /** The orders of the abandoned steps' outcomes, which the body never gets (branches.ts). */
+  /** The orders of the outcomes that came after their steps had lost a race and were abandoned. */
   readonly #withheld = new Set<number>();
   /** The reached steps that a deploy has added, until the body gets their outcomes. */
   readonly #added = new Set<ReachedStep>();
@@ -135,7 +135,7 @@ export class Replay {
   #isRetracing = true;
   /** True if an earlier execution has stored a step, and so has taken the first turn. */
   readonly #hasRunBefore: boolean;
-  /** See `RunRecord.retriedAfter`. */
+  /** The number of outcomes at an operator's last retry, since which the path may differ. */
   readonly #retriedAfter: number;
   /** The number of the run's outcomes, and so the order of the next. */
   #outcomeCount: number;
@@ -149,7 +149,7 @@ export class Replay {
    * calls.
    */
   #addedValueKind: string | undefined;
-  /** Undefined for a run that keeps the rules of release 9. See `hasOldRules`. */
+  /** The recorded clock and the other globals that the body sees. */
   #globals: BodyGlobals | undefined;
   /** What the body has returned. It becomes `end` once the steps that it has left behind have ended. */
   #returned: BodyEnd | undefined;
@@ -159,6 +159,7 @@ export class Replay {
     this.#outcomeCount = countOutcomes(steps);
     // A run without an open step was interrupted before its body could act on its last outcome.
     const hasOpenStep = steps.some((it) => it.endedAt === undefined);
+    // A step's `after` is the number of outcomes that the run had when the step started.
     const lastStart = steps.reduce((last, it) => Math.max(last, it.after), 0);
     this.#actedOutcomes = hasOpenStep ? this.#outcomeCount : lastStart;
     this.#hasRunBefore = steps.length > 0;
@@ -181,7 +182,12 @@ export class Replay {
 
   /** The errors of the branches that nothing has awaited, unless the run has the old rules. */
   get unawaitedErrors(): unknown[] {
-    return this.#globals === undefined ? [] : [...this.rejections.unawaited.values()];
+    return this.#hasOldRules ? [] : [...this.rejections.unawaited.values()];
+  }
+
+  /** True for a run of release 9, which sees the real globals, and ends as soon as it returns. */
+  get #hasOldRules(): boolean {
+    return this.#globals === undefined;
   }
 
   /** Runs the first turn. @param unhandled takes the error of a branch that nothing awaits yet. */
@@ -264,7 +270,10 @@ export class Replay {
     if (step.endedAt !== undefined) return step.value ? decode(step.value) as number : value;
     step.value = encode(value);
     step.endedAt = time;
-    if (spec.name.startsWith("@") && this.#retriedAfter === 0) {
+    // Unnamed calls are numbered, as in `@now#2`, so an added one shifts the values of the later
+    // ones.
+    const isUnnamed = spec.name.startsWith("@");
+    if (isUnnamed && this.#retriedAfter === 0) {
       const first = this.reached.get(`@${spec.kind}#1`);
       const hasStoredSibling = first !== undefined && !isUnstored(first.step);
       if (hasStoredSibling) this.#addedValueKind = spec.kind;
@@ -290,18 +299,30 @@ export class Replay {
     const task = this.#ready.get(order)!;
     // A step that runs again after a retry has its order, but no outcome yet.
     if (task.step.endedAt === undefined) return undefined;
+    // A step that started after the previous outcome may follow from it, and cannot have raced it.
     const isParallelToPrevious = Math.max(task.step.after, this.#retriedAfter) < order;
-    const overtaken = isParallelToPrevious ? this.#undelivered.get(order - 1) : undefined;
-    if (overtaken === undefined) return task;
-    // A parallel step ended before this one, but the body has not reached it. An added step may
-    // lead there, so that goes first, and a race keeps its winner.
+    const raceWinner = isParallelToPrevious ? this.#undelivered.get(order - 1) : undefined;
+    return raceWinner === undefined ? task : this.#nextOnWayTo(raceWinner, task);
+  }
+
+  /**
+   * Keeps the winner of a race when a deploy has added a step before it.
+   *
+   * Say that "a" ended before the parallel "b", and the body now awaits a new step "x" before "a".
+   * Only the outcome of "b" is ready, but delivering it would let "b" win. So "x" goes first.
+   * @returns undefined while the body must wait for an added step.
+   */
+  #nextOnWayTo(winner: StepRecord, loser: ReachedStep): ReachedStep | undefined {
     const added = [...this.#added].filter((it) => !isIgnored(it));
-    if (added.length === 0) return task;
+    if (added.length === 0) return loser; // The winner was removed from the code.
     const ended = added.filter((it) => it.step.endedAt !== undefined);
     if (ended.length > 0) return ended.reduce((a, b) => a.step.order! < b.step.order! ? a : b);
-    if (added.every(({ step }) => step.kind === "signal" && step.dueAt === undefined)) {
+    const mayNeverEnd = added.every(({ step }) =>
+      step.kind === "signal" && step.dueAt === undefined
+    );
+    if (mayNeverEnd) {
       this.mismatch =
-        `the step "${overtaken.name}" ended before the parallel step "${task.step.name}", ` +
+        `the step "${winner.name}" ended before the parallel step "${loser.step.name}", ` +
         "but the body now waits for a signal before it reaches it";
     }
     return undefined;
@@ -312,13 +333,13 @@ export class Replay {
       return this.fail(foreignAwait("the body returned after awaiting something else"));
     }
     this.#returned ??= { state: "completed", value };
-    if (this.#globals === undefined) this.#endIfFinished();
+    if (this.#hasOldRules) this.#endIfFinished();
   }
 
   /** Ends a body that has returned, once the steps that it has left behind have ended. */
   #endIfFinished(): void {
     if (this.#returned === undefined) return;
-    if (this.#globals !== undefined) {
+    if (!this.#hasOldRules) {
       this.branches.abandonLosers();
       if (this.branches.hasUnfinishedStep) return;
     }

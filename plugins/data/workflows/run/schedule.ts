@@ -18,7 +18,7 @@ export function signalFor({ inbox }: RunRecord, { spec, step }: Task): InboxEntr
 
 /** True if the body has cancelled a task that need not be finished, so that it ends at once. */
 export function isWithdrawn(run: RunRecord, task: Task): boolean {
-  return task.isCancelled === true && !mustFinish(run, task);
+  return task.isCancelledByBody === true && !mustFinish(run, task);
 }
 
 /** Returns when a task is due, or `Infinity` if it waits for a signal, a reply or an operator. */
@@ -26,17 +26,20 @@ export function dueTime(run: RunRecord, task: Task, now: number, shard: StepWatc
   const { spec: { kind }, step, step: { reply, sent }, progress: { isStuck, dueAt } } = task;
   if (isStuck) return Infinity;
   if (isWithdrawn(run, task)) return now;
-  const arrivedAt = reply?.at ?? signalTime(run, task);
+  // An outcome that has arrived is due at its own time, so that it wins against a later deadline.
+  const arrivedAt = reply?.at ?? signalFor(run, task)?.at;
   if (arrivedAt !== undefined) return Math.min(arrivedAt, now);
   if (kind === "signal") return dueAt ?? Infinity;
-  const reportsItself = (kind === "job" || kind === "child") && shard.isWatched(step);
-  const mustSend = sent === undefined || (sent === "start" && isCancelled(run, task));
-  if (reportsItself && !mustSend) return Infinity;
+  const reportsItself = isRemote(task) && shard.isWatched(step);
+  const mustSendStart = sent === undefined;
+  const mustSendCancel = sent === "start" && isCancelled(run, task);
+  if (reportsItself && !mustSendStart && !mustSendCancel) return Infinity;
   return dueAt ?? now;
 }
 
-function signalTime(run: RunRecord, task: Task): number | undefined {
-  return signalFor(run, task)?.at;
+/** True for a job or a child. Its step's `sent` is the last request that it has accepted. */
+function isRemote({ spec: { kind } }: Task): boolean {
+  return kind === "job" || kind === "child";
 }
 
 /** True if a run whose body has ended must still finish a task. */
@@ -44,10 +47,14 @@ export function outlastsBody(run: RunRecord, task: Task): boolean {
   const { spec: { kind }, step } = task;
   if (isUndo(task)) return true;
   if (isRollingBack(run)) return mustFinish(run, task);
-  const isRemote = kind === "job" || kind === "child";
-  if (task.isCancelled) return mustFinish(run, task) && (!isRemote || step.sent !== "cancel");
-  if (isRemote) return step.sent === undefined;
+  // A job or a child goes on by itself once it has its request.
+  if (task.isCancelledByBody) {
+    const knowsOfCancel = isRemote(task) && step.sent === "cancel";
+    return !knowsOfCancel && mustFinish(run, task);
+  }
+  if (isRemote(task)) return step.sent === undefined;
   if (kind === "sleep" || kind === "signal") return false;
+  // A local step gets its first attempt, and further ones only while it may have taken effect.
   const isUntried = step.attempts === 0 && step.dueAt === undefined;
   return isUntried || mayHaveEffect(step);
 }
@@ -57,9 +64,8 @@ export function outlastsBody(run: RunRecord, task: Task): boolean {
  * because a rollback would have to cancel it.
  */
 export function isNeedless(run: RunRecord, task: Task): boolean {
-  const { kind } = task.spec;
-  if (!isIgnored(task) || kind === "job" || kind === "child") return false;
-  return kind === "signal" || !outlastsBody(run, task);
+  if (!isIgnored(task) || isRemote(task)) return false;
+  return task.spec.kind === "signal" || !outlastsBody(run, task);
 }
 
 /**

@@ -64,8 +64,7 @@ export interface Task {
   abort?: ((reason: unknown) => void) | undefined;
   /** Aborts the signal of the attempt in flight, which is still waited for. */
   interrupt?: (() => void) | undefined;
-  /** True once the body has cancelled it. */
-  isCancelled?: true;
+  isCancelledByBody?: true;
   /** True if it must run although the run is ending, because the body has yet to reach an undo. */
   leadsToUndo?: true;
   /** True while a newer wait for one of its signals has taken its place. */

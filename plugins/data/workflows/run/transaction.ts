@@ -39,6 +39,15 @@ interface CommitRow {
   readonly value: Uint8Array | undefined;
 }
 
+/** What an attempt has learnt so far, which decides the meaning of an error. */
+interface AttemptState {
+  /** It is `unknown` after an attempt without an answer, until the commit row has been read. */
+  earlierAttempts: "unknown" | "committed" | "uncommitted";
+  isEncodingResult: boolean;
+  /** Why the commit row could not be written. */
+  rowError?: unknown;
+}
+
 /** Answers a call in a transaction: it returns the row, or replaces it. */
 export function answerCommit(
   tokens: ReadonlySet<string>,
@@ -61,31 +70,30 @@ export async function runTransaction(
   const [transactions] = parts.transactions;
   const { spec, step, progress } = task;
   const token = host.id();
-  /** True if an earlier attempt may have committed. Once the row is read, true if one has. */
-  let mayHaveCommitted = progress.isUncertain;
-  /** Stays true if the result cannot be encoded. */
-  let isUnstorable = false;
-  let storeError: unknown;
+  const state: AttemptState = {
+    earlierAttempts: progress.isUncertain ? "unknown" : "uncommitted",
+    isEncodingResult: false,
+  };
   const body = async (tx: TransactionBodyContext): Promise<CommitRow> => {
     const { commit } = tx.session(
       connection.clientOf(name).type,
       owner.store.commitKey(owner.record, step.index),
     );
     const earlier = await commit({ token }) as CommitRow | null;
-    mayHaveCommitted = earlier?.key === key;
-    if (mayHaveCommitted) return earlier!;
+    state.earlierAttempts = earlier?.key === key ? "committed" : "uncommitted";
+    if (state.earlierAttempts === "committed") return earlier!;
     // Attempts beyond the limit only check whether an earlier one has committed.
     if (progress.attempts > attemptsOf(task)) {
       throw new MycnetError("transaction_aborted", "the last attempt has not committed");
     }
     const result = await spec.work!(tx as never);
-    isUnstorable = true;
+    state.isEncodingResult = true;
     const row = { key, transaction: tx.id, value: encodeResult(task, result) };
-    isUnstorable = false;
+    state.isEncodingResult = false;
     // This is not awaited here: the transaction waits for it. During an await, a call that `work`
     // has left behind could fail, and would count as handled.
     commit({ token, row }).catch((error: unknown) => {
-      storeError = error;
+      state.rowError = error;
     });
     return row;
   };
@@ -96,19 +104,28 @@ export async function runTransaction(
       throw missingPlugin("transactions", "the transactions plugin is not running");
     }
     const row = await transactions.run(body, { signal, timeout: spec.options?.timeout });
-    if (mayHaveCommitted) await untilApplied(host, transactions, row.transaction, signal);
+    if (state.earlierAttempts !== "uncommitted") {
+      await untilApplied(host, transactions, row.transaction, signal);
+    }
     return { kind: "completed", value: row.value };
   } catch (thrown) {
-    const isStoreError = storeError !== undefined && partsOf(thrown, "cause").cause === storeError;
-    const error = isStoreError ? storeError : thrown;
-    if (mayHaveCommitted || isCommitUnknown(codeOf(error))) return { kind: "unknown", error };
-    const { kind } = failureOf(error);
-    if (isUnstorable) return { kind: "fatal", error };
-    // The transaction has not committed, whatever has become of a call in it.
-    return { kind: kind === "unknown" ? "failed" : kind, error };
+    return failureOfTransaction(thrown, state);
   } finally {
     commitTokens.delete(token);
   }
+}
+
+function failureOfTransaction(thrown: unknown, state: AttemptState): AttemptEnd {
+  const { earlierAttempts, isEncodingResult, rowError } = state;
+  const wrapsRowError = rowError !== undefined && partsOf(thrown, "cause").cause === rowError;
+  const error = wrapsRowError ? rowError : thrown;
+  const mayHaveCommitted = earlierAttempts !== "uncommitted" || isCommitUnknown(codeOf(error));
+  if (mayHaveCommitted) return { kind: "unknown", error };
+  // Another attempt's result could not be stored either.
+  if (isEncodingResult) return { kind: "fatal", error };
+  // The transaction has not committed, whatever has become of a call in it.
+  const { kind } = failureOf(error);
+  return { kind: kind === "unknown" ? "failed" : kind, error };
 }
 
 /** Waits until an earlier attempt's databases have its changes, which the next step may read. */

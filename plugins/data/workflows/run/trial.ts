@@ -45,15 +45,20 @@ async function runTrial(
   const assumed = new Set<string>();
   const open: StepRecord[] = [];
   await dry.start();
-  while (true) {
+  const firstUnreached = (): StepRecord | undefined => {
     while (remaining.length > 0 && !replay.unreached.has(remaining.at(-1)!.name)) remaining.pop();
-    open.push(...dry.takeOpenedSteps());
-    const isOver = replay.end !== undefined || open.length === 0 || assumed.size >= limit;
-    if (remaining.length === 0 || isOver) return { missed: remaining.at(-1), assumed };
+    return remaining.at(-1);
+  };
+  const canGoOn = (): boolean =>
+    replay.end === undefined && open.length > 0 && assumed.size < limit;
+  open.push(...dry.takeOpenedSteps());
+  while (firstUnreached() !== undefined && canGoOn()) {
     const step = takeNext(open);
     assumed.add(step.name);
     await dry.assume(step, placeholder());
+    open.push(...dry.takeOpenedSteps());
   }
+  return { missed: firstUnreached(), assumed };
 }
 
 /** Steps with effects end first, so that no timeout wins a race against them. */

@@ -95,6 +95,7 @@ export const stepLayout: RowLayout<StepRecord> = new RowLayout<StepRecord>("step
  *   stay, and each new member rewrites its whole bundle.
  */
 export const runBundling: Bundling = {
+  // A step's key without its last digit, or an entry's 11-digit time without its last two or one.
   stem: /^\d+\/(?:step\/\d+\.\d*(?=.$)|running\/\w{9}|completed\/\w{10})/,
   first: /\/step\/.*0$/,
 };

@@ -91,7 +91,7 @@ export interface StepRecord extends Progress {
   sent?: "start" | "cancel" | undefined;
   /** The outcome of the child or job, until it becomes the step's. */
   reply?: (Outcome & { readonly at: number }) | undefined;
-  /** The epoch in which its job or child was told to report its outcome. See host/sweep.ts. */
+  /** The target's epoch, an id that a restore changes, when it was told to report its outcome. */
   watchEpoch?: string | undefined;
   /** The id of the reply that the sender of its signal waits for. */
   ticket?: string | undefined;
@@ -259,10 +259,12 @@ export function hasTimedOut({ kind, endedAt, value, error }: StepRecord): boolea
  */
 export function unhandledFailures(run: RunRecord, steps: readonly StepRecord[]): StepRecord[] {
   const thrown = new Set(run.ending?.steps);
-  const lastStart = steps.findLast(({ kind }) => kind !== "now" && kind !== "random")?.after ?? 0;
+  // If the last step started after 3 outcomes, the body has gone on from those with orders 0 to 2.
+  const lastStep = steps.findLast(({ kind }) => kind !== "now" && kind !== "random");
+  const outcomesActedOn = lastStep?.after ?? 0;
   return steps.filter((step) => {
     if (!hasTimedOut(step) && !step.error) return false;
-    return thrown.has(step.index) || step.isLate || step.order! >= lastStart;
+    return thrown.has(step.index) || step.isLate || step.order! >= outcomesActedOn;
   });
 }
 

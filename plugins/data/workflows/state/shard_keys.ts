@@ -16,6 +16,7 @@ export const defaultShards = 12;
 /** The key of a request whose caller only waits to learn the shards, and ignores the answer. */
 export const anyShardKey = "@any";
 const historyPrefix = "@history";
+const wholeShardKey = /^@shard(?:\/(?<shards>\d+)\/)?\d+$/;
 
 /** Returns the number of shards with which a definition is hosted. */
 export function shardsOf({ workflow }: WorkflowDefinition): number {
@@ -60,10 +61,9 @@ export function isHistoryKey(key: string): boolean {
  * @throws `conflict`.
  */
 export function checkWholeShardKey(workflow: string, key: string, shards: number): void {
-  const match = /^@shard(?:\/(\d+)\/)?\d+$/.exec(key);
+  const match = wholeShardKey.exec(key);
   if (match === null) return;
-  const [, count = defaultShards] = match;
-  const expected = Number(count);
+  const expected = Number(match.groups?.shards ?? defaultShards);
   if (expected === shards) return;
   const message = `"${workflow}" has ${shards} shards, but the calling node expects ${expected}`;
   throw new CallError("conflict", message, {

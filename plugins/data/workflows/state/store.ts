@@ -86,9 +86,13 @@ export interface Meta {
   hasQueues?: true | undefined;
   /** True once a committed signal has come before its run. */
   hasEarlySignals?: true | undefined;
-  /** True while a sweep is unfinished. host/sweep.ts explains this and the next two fields. */
+  /**
+   * True until all waiting runs have been checked for jobs and children that a restore has lost.
+   */
   mustSweep?: true | undefined;
+  /** The shard's id that a restore changes, as the latest primary has seen it. */
   history?: string | undefined;
+  /** For each child workflow, an id that changes when it or this shard is restored. */
   childEpochs?: readonly (readonly [workflow: string, epoch: string])[] | undefined;
 }
 
@@ -98,8 +102,9 @@ export interface StagedBatch extends RunBatch {
   readonly number: number;
 }
 
-/** A queue whose jobs report to a shard. See host/sweep.ts. */
+/** A queue whose jobs report to a shard. */
 export interface WatchedQueue {
+  /** An id that changes when the queue or this shard is restored. */
   readonly epoch: string;
   /** The histories of both shards in that epoch, once the queue has answered. */
   readonly history?: string | undefined;
@@ -144,7 +149,7 @@ export class RunStore {
   #barrier: { readonly passed: Promise<void>; isShared: boolean } | undefined;
   /** The commit of `#flushing`. It is created when `committed` is first called. */
   #committing: Promise<void> | undefined;
-  #isAtomic = false;
+  #isInAtomicChange = false;
   /** True if the buffered writes delete a row with events. No later write may share their flush. */
   #mustFlush = false;
 
@@ -195,11 +200,16 @@ export class RunStore {
     return commitKeyOf(this.#shard.number, this.#shardCount, number, index);
   }
 
-  /** Returns the first run of a state, and when it entered that state or will wake. */
+  /**
+   * Returns the first run of a state, and when it entered that state or will wake. Runs that wait
+   * without a deadline are left out.
+   */
   first(state: RunState): { readonly id: string; readonly at: number } | undefined {
-    const [key, id] = this.#table.first<string>(`${state}/`) ?? [];
-    const at = key === undefined ? never : timeOfEntry(key);
-    return at === never ? undefined : { id: id!, at };
+    const entry = this.#table.first<string>(`${state}/`);
+    if (entry === undefined) return undefined;
+    const [key, id] = entry;
+    const at = timeOfEntry(key);
+    return at === never ? undefined : { id, at };
   }
 
   /** Returns the positions and ids of a state's runs. */
@@ -208,6 +218,7 @@ export class RunStore {
       .map(([key, id]) => [key.slice(state.length + 1), id]);
   }
 
+  /** Shard 2 of 12 gives out 14, 26, 38 and so on, so no two shards share a number. */
   nextNumber(): number {
     this.#table.set("meta", this.meta);
     this.meta.number += this.#shardCount;
@@ -415,12 +426,12 @@ export class RunStore {
   /** Stores the changes of `change` together. @param context a call that must not run twice. */
   atomically<T>(change: () => T, context?: SessionCallContext): T {
     let result: T;
-    const wasAtomic = this.#isAtomic;
-    this.#isAtomic = true;
+    const wasAtomic = this.#isInAtomicChange;
+    this.#isInAtomicChange = true;
     try {
       result = change();
     } finally {
-      this.#isAtomic = wasAtomic;
+      this.#isInAtomicChange = wasAtomic;
     }
     if (context === undefined) this.#changed();
     else this.#flush({ context, result });
@@ -477,10 +488,11 @@ export class RunStore {
 
   #changed(): void {
     const isDue = this.#mustFlush || this.#table.bufferedBytes >= checkpointBytes;
-    if (isDue && !this.#isAtomic) this.#flush();
+    if (isDue && !this.#isInAtomicChange) this.#flush();
     if (this.#flushing === undefined) this.#flushSoon();
   }
 
+  /** Flushes in the next turn of the event loop. */
   #flushSoon(): void {
     const barrier = { passed: this.#host.barrier(), isShared: false };
     const flush = (): Promise<void> | undefined => {
@@ -492,6 +504,8 @@ export class RunStore {
     this.#barrier = barrier;
     this.#flushing = barrier.passed.then(() => {
       this.#barrier = undefined;
+      // The callers of `beforeFlush` resume after this callback, so their changes need a moment
+      // more.
       return barrier.isShared ? microtasksEnded().then(flush) : flush();
     });
     this.#flushing.catch(() => {});
