@@ -11,6 +11,11 @@
  *   events follow them.
  * - The moved events keep their old _published_ numbers, which subscribers see. So for a subscriber
  *   the numbers jump between the last moved event and the first new one.
+ *
+ * For example, events 1 to 3 move above a floor of 100, and then one event is added:
+ *
+ *     stored      102  103  104  105      start: 101, restored: { last: 104, shift: 101 }
+ *     published     1    2    3  105
  */
 import { decode, encode } from "../codec/mod.ts";
 import type { Row } from "./change.ts";
@@ -33,6 +38,12 @@ export const eventFloorRow = "floor";
 /** Returns the key of an event's row. */
 export function eventRow(key: string, sequence: number): string {
   return `e${recordRow(key)}${sequence}`;
+}
+
+/** Returns the bounds between which the rows of a session's events sort. `:` follows the digits. */
+export function eventRowsOf(key: string): { after: string; before: string } {
+  const prefix = `e${recordRow(key)}`;
+  return { after: prefix, before: `${prefix}:` };
 }
 
 /**
@@ -63,7 +74,8 @@ export function appendEvents(
   while (dropped < last && (last - dropped > retention.count || bytes > retention.bytes)) {
     dropped++;
     const row = eventRow(key, dropped);
-    const event = dropped > before.last ? events[dropped - before.last - 1] : read(row);
+    const isNew = dropped > before.last; // Then `read` cannot see it yet.
+    const event = isNew ? events[dropped - before.last - 1] : read(row);
     bytes -= event?.length ?? 0;
     rows.push({ key: row, value: undefined, due: 0 });
   }

@@ -20,7 +20,7 @@ import type { Row } from "./change.ts";
 import { copyRange } from "./fields.ts";
 import { type StoredTimer, timerFromTuple, timerToTuple, type TimerTuple } from "./timers.ts";
 
-/** The numbers of a session's events, which `events.ts` explains. */
+/** The numbers under which a session's events are stored. They only rise, even across a restore. */
 export interface EventRange {
   /** The number before the session's first event. */
   readonly start: number;
@@ -30,7 +30,7 @@ export interface EventRange {
   readonly last: number;
   /** The size of the retained events. */
   readonly bytes: number;
-  /** The last restored event, and how far the restore has moved it. */
+  /** Set if a restore has moved the events up to `last`. Subscribers see them `shift` lower. */
   readonly restored?: { readonly last: number; readonly shift: number };
 }
 
@@ -101,6 +101,13 @@ export function idempotencyRow(key: string, idempotencyKey: string): string {
   return `i${recordRow(key)}${JSON.stringify(idempotencyKey)}`;
 }
 
+const jsonString = /"(?:[^"\\]|\\.)*"/g;
+
+/** Returns the keys that a row's key quotes: its session's, and then any idempotency key. */
+export function keysInRow(row: string): string[] {
+  return (row.match(jsonString) ?? []).map((it) => JSON.parse(it));
+}
+
 /** Decodes the value of a session's row. */
 export function decodeRecord(value: Uint8Array): SessionRecord {
   return readRecord(value, false);
@@ -122,9 +129,9 @@ export function withLastChange(
   position: number,
   allocate: (bytes: number) => Uint8Array,
 ): Uint8Array {
-  const offset = value[0] === positionMarker ? 0 : positionBytes;
-  const copy = allocate(offset + value.length);
-  copy.set(value, offset);
+  const addedBytes = value[0] === positionMarker ? 0 : positionBytes;
+  const copy = allocate(addedBytes + value.length);
+  copy.set(value, addedBytes);
   copy[0] = positionMarker;
   writeInteger(copy, 1, positionBytes, position);
   return copy;

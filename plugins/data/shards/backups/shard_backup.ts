@@ -1,6 +1,7 @@
 /**
  * The requests with which a backup reads one shard as of a single point in time, its _cut_.
- * `plugins/data/backups/cut.ts` explains why the cuts of all shards are consistent.
+ * The cuts of all shards are consistent because there is a moment at which all shards hold: no change
+ * after one cut can have caused a change before another.
  *
  * A backup sends:
  * 1. `hold`, which marks the cut and pauses the effects of later entries. If the disks are full, it
@@ -74,8 +75,9 @@ export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
     const ids = { prepared: [] as string[], decided: [] as string[] };
     for (const slot of memoryCut.scan(slotRows)) {
       const { id, others } = decodeWork(slot.value);
-      if (others === undefined) ids.prepared.push(id);
-      else ids.decided.push(id);
+      const isDecision = others !== undefined; // Only a decision names the other participants.
+      if (isDecision) ids.decided.push(id);
+      else ids.prepared.push(id);
     }
     return { ...ids, epoch: term.primary.epoch };
   },
@@ -88,6 +90,8 @@ export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
       throw new MycnetError("timeout", "a shard could not pause its writes for long enough");
     }
     hold.dispose();
+    // A stored cut is a log entry, which must commit. A cut in memory is valid only if no entry has
+    // committed since it was taken.
     if (!(cut instanceof MemoryCut)) {
       await term.answer(null);
     } else if (cut.sequence !== term.copy.applied) {
@@ -96,27 +100,12 @@ export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
   },
 
   async read(primary, input) {
-    // A cut in memory needs no commit, and on a full disk the wait might never end.
-    const untilCommitted = () =>
-      primary.cut.inMemory?.is(input) ? undefined : primary.term.answer(null);
-    if (input.after === "" && input.committed.length > 0) {
-      // Before the first block, the prepared transactions that count as committed are applied to
-      // the cut. One at a time, because each may have megabytes of changes.
-      const { after: firstSlot, before: endOfSlots } = slotRows;
-      let after = firstSlot;
-      while (true) {
-        const cut = cutOf(primary, input);
-        const { value: slot } = cut.scan({ after, before: endOfSlots }).next();
-        if (slot === undefined) break;
-        after = slot.key;
-        const { id, rows } = decodeWork(slot.value);
-        if (!input.committed.includes(id)) continue;
-        for (const { key, value } of rows) cut.set(key, value);
-        await untilCommitted();
-      }
+    const isFirstBlock = input.after === "";
+    if (isFirstBlock && input.committed.length > 0) {
+      for (const stored of applyCommitted(primary, input)) await stored;
     }
     await primary.term.copy.prefetchRange(input.after, blockSessions);
-    await untilCommitted();
+    await untilCommitted(primary, input);
     checkServing(primary);
     return readBlock(primary, cutOf(primary, input), input.after);
   },
@@ -130,6 +119,32 @@ export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
     return term.answer(undefined);
   },
 };
+
+/**
+ * Applies to the cut the transactions that it has only as prepared, but that the backup counts as
+ * committed. Each may have megabytes of changes, so it yields a wait after each.
+ */
+function* applyCommitted(
+  primary: Primary,
+  input: Cut & { committed: string[] },
+): Generator<Promise<null> | undefined> {
+  let { after } = slotRows;
+  while (true) {
+    const cut = cutOf(primary, input);
+    const { value: slot } = cut.scan({ after, before: slotRows.before }).next();
+    if (slot === undefined) return;
+    after = slot.key;
+    const { id, rows } = decodeWork(slot.value);
+    if (!input.committed.includes(id)) continue;
+    for (const { key, value } of rows) cut.set(key, value);
+    yield untilCommitted(primary, input);
+  }
+}
+
+/** A cut in memory needs no commit, and on a full disk the wait might never end. */
+function untilCommitted({ cut, term }: Primary, id: Cut): Promise<null> | undefined {
+  return cut.inMemory?.is(id) ? undefined : term.answer(null);
+}
 
 function startHold(primary: Primary, holdMs: number): void {
   holds.get(primary)?.dispose();

@@ -9,6 +9,9 @@
  *
  * The phase is a replicated row (term/restore_state.ts), so it survives a failover. Requests carry
  * their _run_, the fencing token of the restore's lock, so a superseded restore changes nothing.
+ *
+ * A subscriber must never see an event number twice. So the steps raise the shard's _event floor_,
+ * above which new events are numbered, past the deleted sessions and the backup's own.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { restoreEventFloor } from "@mycnet/protocols/coordination";
@@ -56,6 +59,7 @@ export const shardRestore: ShardHandlers<Primary, RestoreRequests> = {
     const before = term.restore;
     if (before.run !== run) {
       if (!await primary.isRunning(run)) throw superseded();
+      // Another request has changed the state during the check. This error makes the sender retry.
       if (term.restore !== before) throw term.notOwner(false);
       setState(primary, { run, phase: "closed" });
     }
@@ -75,9 +79,11 @@ export const shardRestore: ShardHandlers<Primary, RestoreRequests> = {
   async clear(primary, { run, keptReceivers = [] }) {
     const { type, term, subscriptions } = primary;
     await untilIdle(primary);
-    if (phaseOf(primary, run) !== "closed") return await term.answer(true);
+    const isCleared = phaseOf(primary, run) !== "closed"; // Then this request is a repeat.
+    if (isCleared) return await term.answer(true);
     for (const part of term.parts) part.clear?.();
-    if (deleteSomeRows(primary, keptReceivers)) {
+    const hadRows = deleteSomeRows(primary, keptReceivers);
+    if (hadRows) {
       await term.answer(null);
       await term.copy.checkpoint(0);
       return false;

@@ -133,6 +133,7 @@ export class BundledRows implements ShardRows {
   }
 
   *scan(prefix: string, after: string): Generator<StoredRow> {
+    // Members after `after` may be in a bundle whose own key sorts before it.
     const start = this.#stemOf(after) ?? after;
     const isWanted = ([key]: StoredRow): boolean => key > after && key.startsWith(prefix);
     // Members that are not yielded yet, in reverse order. Single rows may sort between them.
@@ -154,6 +155,7 @@ export class BundledRows implements ShardRows {
     const stem = this.#stemOf(key);
     if (stem === undefined) return stored.prefetch?.(key);
     const reading = this.#cache.get(stem) ? undefined : stored.prefetch?.(stem + marker);
+    // Until the bundle is read, the row may be in either place, so both are read at once.
     if (reading !== undefined) return Promise.all([reading, stored.prefetch!(key)]);
     const isMember = this.#read(stem).get(key.slice(stem.length)) !== undefined;
     return isMember ? undefined : stored.prefetch?.(key);
@@ -210,12 +212,18 @@ export class BundledRows implements ShardRows {
       const { key, value, isNew } = write;
       const name = key.slice(stem.length);
       const wasMember = bundle.get(name) !== undefined;
-      const mayBeMember = wasMember || isNew === true;
-      const isMember = mayBeMember && value !== undefined && bundle.trySet(name, value);
-      if (wasMember && !isMember) bundle.take(name);
-      const needsOwnRow = value === undefined ? !wasMember : !isMember;
-      if (needsOwnRow) rows.push(write);
-      hasChanged ||= wasMember || isMember;
+      if (wasMember) {
+        hasChanged = true;
+        const stays = value !== undefined && bundle.trySet(name, value);
+        if (stays) continue;
+        bundle.take(name);
+        if (value !== undefined) rows.push(write); // It has outgrown the bundle.
+      } else {
+        // A row that is not new may exist on its own, so it must be written there.
+        const joins = isNew === true && value !== undefined && bundle.trySet(name, value);
+        if (joins) hasChanged = true;
+        else rows.push(write);
+      }
     }
     if (hasChanged) rows.push({ key: stem + marker, value: bundle.encode() });
   }

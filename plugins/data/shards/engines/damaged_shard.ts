@@ -1,11 +1,12 @@
 /**
- * Presents a shard to its engine for the repair after an accepted loss. It translates stored rows
- * into the engine's keys, and expands bundles into their members.
+ * Presents a shard to its engine for the repair after an _accepted loss_: the shard goes on from a
+ * copy that lacks rows. It translates stored rows into the engine's keys, and expands each _bundle_,
+ * a stored row that holds several small ones, into its members.
  */
 import { sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { type DamagedRows, namesIn } from "../repair/damaged_rows.ts";
 import { rowPrefix } from "../rows/row_keys.ts";
-import type { RowRange } from "../rows/row_order.ts";
+import { endOfPrefix, type RowRange } from "../rows/row_order.ts";
 import { unnamedRows, unreadablePrefix } from "../store/mod.ts";
 import { isBundle, unbundle } from "./bundles.ts";
 import type { Bundling, DamagedShard, EngineShard } from "./engine.ts";
@@ -46,6 +47,5 @@ export function damagedShard(
 /** Returns the rows of all keys with a prefix, which ends in an ASCII character. */
 function rangeOf(prefix: string): RowRange {
   const start = rowPrefix(prefix);
-  const next = String.fromCharCode(start.charCodeAt(start.length - 1) + 1);
-  return { after: start, before: start.slice(0, -1) + next };
+  return { after: start, before: endOfPrefix(start) };
 }

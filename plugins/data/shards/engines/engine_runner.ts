@@ -1,5 +1,6 @@
 /**
- * Adapts an engine (engine.ts) to the shard runtime.
+ * Adapts an _engine_, the code that runs queues or workflows on a shard's primary, to the shard
+ * runtime. Each of the engine's rows is stored as the state of a session with that key.
  *
  * Towards the runtime, it is the `CallRunner` of a primary: it orders each key's calls, answers
  * retries from stored results, and holds answers until they are committed. Towards the engine, it
@@ -140,7 +141,7 @@ export class EngineRunner implements CallRunner, TermPart {
     if (repair) yield* repair(damagedShard(this.#shardFor(signal), bundling, rows, time));
   }
 
-  /** A bundle becomes its members, which any release can restore. */
+  /** A bundle, a row that holds several small ones, is backed up as those. Any release reads them. */
   imagesOf(image: SessionImage): SessionImage[] {
     const { bundling } = this.#definition;
     const [key, stateVersion, state, changedAt] = image;
@@ -154,6 +155,7 @@ export class EngineRunner implements CallRunner, TermPart {
     this.#checkRoom(name, context);
     const { key } = context.sessionCall;
     const reading = this.#prefetch(name, input, key);
+    // Even if its rows are in memory, it must not overtake a call that still waits for the disk.
     const previous = this.#turns.size > 0 ? this.#turns.get(key) : undefined;
     if (reading === undefined && previous === undefined) return this.#run(name, input, context);
     const read = reading && raceTimeout<unknown>(this.#type.host, prefetchMs, reading, () => {});
@@ -215,7 +217,10 @@ export class EngineRunner implements CallRunner, TermPart {
     return result;
   }
 
-  /** See `ShardEngine.isEmpty`. A shard that is closed for a restore has no engine to ask. */
+  /**
+   * True if a restore would overwrite nothing of value. A shard that is closed for a restore has no
+   * engine, so one is started just for this question.
+   */
   isEmpty(): boolean {
     if (this.#running !== undefined) return this.#running.engine.isEmpty();
     if (this.#term.needsRepair) return this.#term.isEmpty(recordRows);
@@ -224,18 +229,15 @@ export class EngineRunner implements CallRunner, TermPart {
     return this.#definition.start(this.#shardFor(signal)).isEmpty();
   }
 
-  /** See `ShardEngine.stateOf`. */
   stateOf(key: string): Promise<Uint8Array | undefined> | undefined {
     return this.#running?.engine.stateOf?.(key);
   }
 
-  /** See `ShardEngine.changes`. */
   changes(input: ChangesInput, context: SessionCallContext): AsyncIterable<unknown> {
     if (this.#running === undefined) throw this.#term.notOwner(false);
     return this.#running.engine.changes!(input, context);
   }
 
-  /** See `ShardEngine.followedRow`. */
   followedRow(key: string): FollowedRow | undefined {
     return this.#running?.engine.followedRow?.(key);
   }
@@ -283,7 +285,7 @@ export class EngineRunner implements CallRunner, TermPart {
         const wanted = Array.from(keys, recordRow);
         await type.host.barrier();
         signal.throwIfAborted();
-        for (const row of wanted) term.read(row);
+        for (const row of wanted) term.read(row); // Reading caches the row.
         const earlier = call && this.#storedResult(call);
         return earlier === undefined ? decide() : decode(earlier) as T;
       },

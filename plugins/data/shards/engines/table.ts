@@ -73,7 +73,10 @@ export class Table {
     return bytes && this.#decode(key, bytes) as T;
   }
 
-  /** Writes a row, or deletes it for undefined. The value is encoded by the next flush. */
+  /**
+   * Writes a row, or deletes it for undefined. The value is encoded by the next flush.
+   * @param extraBytes the size of its large fields, for `bufferedBytes`.
+   */
   set(key: string, value: unknown, extraBytes = 0): void {
     this.#buffer(key, value, extraBytes, false);
   }
@@ -95,7 +98,7 @@ export class Table {
   /** Adds a new entry to an index, which is the part of its key up to the last slash. */
   insert(key: string, value: unknown, extraBytes = 0): void {
     this.create(key, value, extraBytes);
-    const head = this.#headOf(key);
+    const head = this.#cachedHeadAround(key);
     if (head === undefined) return;
     const at = head.rows.findLastIndex((it) => keyOfRow(it) < key) + 1;
     if (at === head.rows.length) head.rows.push([key, value]);
@@ -107,9 +110,10 @@ export class Table {
 
   /** Removes an entry from its index. */
   remove(key: string): void {
-    if (this.#writes.get(key)?.isNew) this.#writes.delete(key);
+    const wasNeverStored = this.#writes.get(key)?.isNew;
+    if (wasNeverStored) this.#writes.delete(key);
     else this.set(key, undefined);
-    const rows = this.#headOf(key)?.rows;
+    const rows = this.#cachedHeadAround(key)?.rows;
     const at = rows?.findIndex((it) => keyOfRow(it) === key) ?? -1;
     if (at === 0) rows!.shift();
     else if (at > 0) rows!.splice(at, 1);
@@ -117,12 +121,12 @@ export class Table {
 
   /** Returns the first entry of an index, mostly from memory. */
   first<T>(index: string): TableRow<T> | undefined {
-    const head = this.#head(index);
+    const head = this.#headOfIndex(index);
     if (head.rows.length === 0) this.#extend(index, head);
     return head.rows[0] as TableRow<T> | undefined;
   }
 
-  /** See `ShardRows.prefetch`. */
+  /** Reads a row into memory in the background. Returns no promise if it is there already. */
   prefetch(key: string): Promise<unknown> | undefined {
     return this.#writes.has(key) ? undefined : this.#rows.prefetch?.(this.#prefix + key);
   }
@@ -136,7 +140,7 @@ export class Table {
     count: number,
     follow: (entries: TableRow<T>[]) => Promise<unknown> | undefined,
   ): Promise<unknown> | undefined {
-    const head = this.#head(index);
+    const head = this.#headOfIndex(index);
     const wanted = Math.min(count, pageRows);
     const followHead = (): Promise<unknown> | undefined => {
       if (head.rows.length < wanted) this.#extend(index, head);
@@ -159,13 +163,16 @@ export class Table {
   ): Promise<unknown> | undefined {
     let index = 0;
     let bytes = 0;
-    // The rows before this index have been requested already.
-    let readEnd = 0;
+    let requestedEnd = 0;
     const proceed = (): Promise<unknown> | undefined => {
       for (; index < count && bytes < maxBytes; index++) {
         const key = keyOf(index);
         const reading = this.prefetch(key);
-        if (reading !== undefined) return index < readEnd ? reading : readGroup();
+        if (reading !== undefined) {
+          // A row that is missing again after its group was read has been evicted: the cache is full.
+          const wasEvicted = index < requestedEnd;
+          return wasEvicted ? reading : readGroup();
+        }
         const size = this.#sizeOf(key);
         if (size === undefined) break;
         bytes += size;
@@ -173,8 +180,9 @@ export class Table {
       return undefined;
     };
     const readGroup = (): Promise<unknown> | undefined => {
+      // Each group is as large as all before it: 4, 4, 8, 16, 16 and so on.
       const rows = Math.min(Math.max(index, firstGroupRows), maxGroupRows, count - index);
-      readEnd = index + rows;
+      requestedEnd = index + rows;
       const group = Array.from({ length: rows }, (_, at) => this.prefetch(keyOf(index + at)));
       return this.prefetchAfter(allPrefetched(group), proceed);
     };
@@ -267,7 +275,7 @@ export class Table {
     return Array.isArray(value) ? this.#layoutOf(key)?.unpack(value) ?? value : value;
   }
 
-  #head(index: string): IndexHead {
+  #headOfIndex(index: string): IndexHead {
     return this.#heads.get(index) ?? this.#heads.getOrInsert(index, { rows: [], last: index });
   }
 
@@ -280,8 +288,10 @@ export class Table {
   }
 
   /** Returns the cached head of a key's index, if the key falls within that head. */
-  #headOf(key: string): IndexHead | undefined {
+  #cachedHeadAround(key: string): IndexHead | undefined {
     const head = this.#heads.get(key.slice(0, key.lastIndexOf("/") + 1));
-    return head?.last === undefined || key <= head.last ? head : undefined;
+    if (head === undefined) return undefined;
+    const isWithin = head.last === undefined || key <= head.last;
+    return isWithin ? head : undefined;
   }
 }

@@ -4,9 +4,11 @@
  * It registers the type twice: as a service, whose calls it routes to the shard of their key, and
  * as a replication log, for which it opens the shards (hosted_shard.ts). A call that this node
  * cannot answer gets a `notOwner` error, which makes the caller retry on the right host.
+ *
+ * A _layout_ is one division of the type's keys into shards. During a resharding, the shards of two
+ * layouts are open, but only one serves. A _term_ is this node's time as a shard's primary.
  */
-import { recordRow, viewRecord } from "@mycnet/protocols/sessions";
-import { type HotKey, HotKeys } from "@mycnet/protocols/sessions";
+import { type HotKey, HotKeys, recordRow, viewRecord } from "@mycnet/protocols/sessions";
 import {
   admissionKey,
   CachedClock,
@@ -273,6 +275,7 @@ export class HostedType implements StoredType, AsyncDisposable {
     let earliest = Infinity;
     for (const shard of this.#shards) {
       if (shard?.primary === undefined) continue;
+      // Asking for no due rows yields only the next due time.
       earliest = Math.min(earliest, shard.copy.due(0, 0, new Set()).next);
     }
     return Math.max(0, this.type.host.wallTime() - earliest);
@@ -342,6 +345,7 @@ export class HostedType implements StoredType, AsyncDisposable {
       this.#servingPrimary(context.sessionCall).runner.changes!(input, context);
     handlers[controlMethod] = (input: Control, context: SessionCallContext) => {
       const { term, participant } = this.#primaryOf(context.sessionCall.key);
+      // A step of a transaction's commit, or a request to move the shard to a host with newer code.
       const [verb, neededVersion] = input;
       if (verb !== "move") return participant.control(input, context);
       const isNeeded = Number(neededVersion) > this.type.definition.version;
@@ -378,7 +382,9 @@ export class HostedType implements StoredType, AsyncDisposable {
     const { key, chain, transaction } = context.sessionCall;
     const { name } = this.type;
     const isRead = readOnly && transaction === undefined;
-    if (!isRead && chain.length > 0 && chain.includes(`${name}/${key}`)) {
+    // `chain` names the sessions whose handlers wait for this call, and so hold their locks.
+    const wouldDeadlock = !isRead && chain.length > 0 && chain.includes(`${name}/${key}`);
+    if (wouldDeadlock) {
       const path = [...chain, `${name}/${key}`].join(" -> ");
       throw new CallError("too_deep", `the call returns to a session that waits for it: ${path}`, {
         remedy: chain.includes("transaction")
@@ -434,9 +440,9 @@ export class HostedType implements StoredType, AsyncDisposable {
     const primary = this.#primaryOf(key);
     const { restore, needsRepair } = primary.term;
     // A resharding waits for the type's handlers, so their own calls must not wait for it.
-    const isAwaited = primary.term.isDraining &&
+    const isFromAwaitedHandler = primary.term.isDraining &&
       chain.some((it) => it.startsWith(`${this.type.name}/`));
-    if (restore.phase !== "open" && !isAwaited) {
+    if (restore.phase !== "open" && !isFromAwaitedHandler) {
       throw notOwner(restoreProblem(this.type.name, restore)!, false);
     }
     if (needsRepair) throw notOwner(primary.repair.problem!, false);

@@ -51,7 +51,13 @@ const sequencesPerMs = 1000;
  * The shard's identity as a sender, and the number of its last batch. A restore or a loss of data
  * starts a new `history`, in which numbers could repeat, so the shard then takes a new `id`.
  */
-type Sender = [history: string, id: string, sequence: number];
+interface Sender {
+  readonly history: string;
+  readonly id: string;
+  readonly sequence: number;
+}
+
+type StoredSender = [history: string, id: string, sequence: number];
 
 interface Delivery {
   /** The undelivered rows of this term. */
@@ -172,10 +178,11 @@ export class Outbox implements TermPart {
         if (batch === undefined) break;
         const { row, first } = batch;
         waits.sending(first);
-        await term.answer(null);
+        await term.answer(null); // The batch's number must be committed before a receiver sees it.
         await this.#deliver(name, row);
         waits.delivered();
         host.mark?.("outbox.delivered");
+        // A restore may have replaced the outbox meanwhile, so the row may be another batch now.
         if (term.restore !== restore) continue;
         term.write([deletionOf(row.key)]);
         failures = 0;
@@ -224,15 +231,17 @@ export class Outbox implements TermPart {
     const writes: Row[] = [];
     for (const row of this.#term.scan(outboxRowsOf(name))) {
       const message = messageOf(row.value);
-      if (message.from !== undefined) return { row, first: row.key };
+      const isNumbered = message.from !== undefined;
+      if (isNumbered) return { row, first: row.key };
       limit ??= this.#receiverOf(name).newLimit();
-      if (!limit.tryAdd(message) && messages.length > 0) break;
+      const fits = limit.tryAdd(message);
+      if (!fits && messages.length > 0) break;
       messages.push(message);
       writes.push(deletionOf(row.key));
     }
     if (messages.length === 0) return undefined;
-    const sender = this.#nextSender();
-    const [, senderId, sequence] = sender;
+    const { history, id: senderId, sequence } = this.#nextSender();
+    const sender: StoredSender = [history, senderId, sequence];
     const merged = this.#receiverOf(name).merge(messages);
     // The exclamation mark sorts the batch before the destination's other rows.
     const batch = outboxRow(name, `!${senderId}`, { ...merged, from: [senderId, sequence] });
@@ -250,9 +259,9 @@ export class Outbox implements TermPart {
     const { host } = this.#type;
     const history = `${term.primary.lineage}/${term.restore.run}`;
     const stored = term.read(senderRow);
-    const [lastHistory, id, lastSequence] = stored ? decode(stored) as Sender : [];
+    const [lastHistory, id, lastSequence] = stored ? decode(stored) as StoredSender : [];
     const byClock = Math.floor(host.wallTime()) * sequencesPerMs;
-    if (lastHistory !== history) return [history, host.id(), byClock];
-    return [history, id!, Math.max(lastSequence! + 1, byClock)];
+    if (lastHistory !== history) return { history, id: host.id(), sequence: byClock };
+    return { history, id: id!, sequence: Math.max(lastSequence! + 1, byClock) };
   }
 }

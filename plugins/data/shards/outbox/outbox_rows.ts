@@ -15,10 +15,12 @@ import {
   formatDestination,
   type OutboxReceiver,
 } from "./receiver.ts";
-import { encodeKeyedResult } from "../rows/keyed_results.ts";
+import { encodeKeyedResult, type KeyedResultTuple } from "../rows/keyed_results.ts";
 import type { RowRange } from "../rows/row_order.ts";
 
+/** The start of `idempotencyRow("", ...)`, up to the quotation mark that opens the second key. */
 const prefix = 'i"""';
+const ticksPerMs = 1000;
 /** A hybrid logical clock, which orders the rows across a failover to a host with a slower clock. */
 const clockRow = "o.clock";
 
@@ -63,7 +65,7 @@ export function outboxRow(destination: string, position: string, message: Stored
 
 /** Decodes the value of an outbox row. */
 export function messageOf(value: Uint8Array): StoredMessage {
-  const [, message] = decode(value) as Uint8Array[];
+  const [_fingerprint, message] = decode(value) as KeyedResultTuple;
   return decode(message) as StoredMessage;
 }
 
@@ -88,10 +90,12 @@ export class SentMessages {
   rows(host: Pick<Host, "id" | "wallTime">, read: ReadRow): Row[] {
     const stored = read(clockRow);
     const clock = Math.max(
-      Math.floor(host.wallTime()) * 1000,
+      Math.floor(host.wallTime()) * ticksPerMs,
       stored ? Number(decode(stored)) + 1 : 0,
     );
-    const position = clock.toString(36).padStart(11, "0") + host.id().slice(0, 16);
+    const sortableClock = clock.toString(36).padStart(11, "0");
+    // Transactions that have not committed yet may read the same clock, so an id tells them apart.
+    const position = sortableClock + host.id().slice(0, 16);
     const rows = Array.from(
       this.#byDestination,
       ([name, { receiver, messages }]) => outboxRow(name, position, receiver.merge(messages)),

@@ -45,16 +45,24 @@ export class ConcurrencyLimit {
       this.#baseMs = this.#meanMs;
       this.#baseDeviationMs = this.#deviationMs;
     }
-    const longestMs = this.#baseMs + 4 * this.#baseDeviationMs;
-    const delayMs = Math.max(minDelayMs, Math.min(longestMs, timeoutMs / 4, maxDelayMs));
-    const allowedMs = this.#baseMs + delayMs;
-    // The concurrency at which this work would have taken `allowedMs`.
+    const allowedMs = this.#baseMs + this.#toleratedDelayMs(timeoutMs);
+    // Duration is proportional to concurrency once work queues. If 40 ran and took 200 ms each,
+    // and 50 ms are allowed, 10 would fit.
     const fitting = concurrency * allowedMs / tookMs;
-    // One sample lowers the limit by at most 0.5, so an outlier does little, and a slow round
-    // halves it.
-    const lowest = Math.min(this.#limit, concurrency) - 0.5;
-    if (Math.min(tookMs, this.#meanMs) > allowedMs) this.#lowerTo(Math.max(fitting, lowest));
-    else if (fitting >= this.#limit + 1) this.#limit = Math.min(maxLimit, this.#limit + 1);
+    const isQueueing = tookMs > allowedMs && this.#meanMs > allowedMs;
+    if (isQueueing) {
+      // One sample goes at most 0.5 below the present concurrency, so an outlier does little, and a
+      // slow round halves it.
+      const lowest = Math.min(this.#limit, concurrency) - 0.5;
+      this.#lowerTo(Math.max(fitting, lowest));
+    } else if (fitting >= this.#limit + 1) {
+      this.#limit = Math.min(maxLimit, this.#limit + 1);
+    }
+  }
+
+  #toleratedDelayMs(timeoutMs: number): number {
+    const longestUsualMs = this.#baseMs + 4 * this.#baseDeviationMs;
+    return Math.max(minDelayMs, Math.min(longestUsualMs, timeoutMs / 4, maxDelayMs));
   }
 
   /** Records work that has started, and then failed because of overload. */

@@ -38,16 +38,17 @@ export class CopyReader {
     this.#layout = layout;
   }
 
-  /** See `LocalCopy.id`. */
+  /** Changes when the copy's rows are deleted, which voids an earlier confirmation. */
   get id(): number {
     return this.#local.id;
   }
 
+  /** The id of the shard's history, which changes when the shard goes on after losing data. */
   get lineage(): number {
     return this.#local.lineage;
   }
 
-  /** See `LocalCopy.primaryOptions`. */
+  /** The `readOptions` of the shard's primary, if its host has reported them. */
   get primaryOptions(): string | undefined {
     return this.#local.primaryOptions;
   }
@@ -57,7 +58,7 @@ export class CopyReader {
     return this.#currentStatus().prepared;
   }
 
-  /** See `LocalCopy.confirm`. */
+  /** Waits for the acknowledged entries that matter, by default all. False means "decline". */
   confirm(matters?: EntryFilter): boolean | Promise<boolean> {
     return this.#local.confirm(matters);
   }
@@ -67,12 +68,12 @@ export class CopyReader {
     return this.#local.confirm(entriesAbout(row));
   }
 
-  /** See `LocalCopy.isCurrent`. */
+  /** True if `confirmRow` would succeed without waiting. */
   isCurrent(row: string): boolean {
     return this.#local.isCurrent(entriesAbout(row));
   }
 
-  /** See `LocalCopy.pace`. */
+  /** Counts a read. Returns a promise if its caller must let other work run. */
   pace(): Promise<void> | undefined {
     return this.#local.pace();
   }
@@ -120,13 +121,18 @@ export class CopyReader {
   #readStatus(): Status {
     const { lineage } = this.#local;
     const read = (key: string): Uint8Array | undefined => this.copy.get(key);
-    const repair = followsLoss(lineage) ? readRepairState(read) : undefined;
-    const isWhole = !followsLoss(lineage) || (repair?.lineage === lineage && repair.isDone);
-    const isServing = isWhole && readRestoreState(read, this.#layout).phase === "open";
+    const isConsistent = !followsLoss(lineage) || isRepaired(read, lineage);
+    const isServing = isConsistent && readRestoreState(read, this.#layout).phase === "open";
     const prepared = isServing ? readPreparedWork(read) : [];
     const preparedRows = new Set(prepared.flatMap((it) => it.rows).map((it) => it.key));
     return { isServing, prepared, preparedRows };
   }
+}
+
+/** True if the repair after the loss that started this lineage has finished. */
+function isRepaired(read: (key: string) => Uint8Array | undefined, lineage: number): boolean {
+  const repair = readRepairState(read);
+  return repair?.lineage === lineage && repair.isDone;
 }
 
 /** Selects rows by their keys. */
@@ -156,7 +162,8 @@ export class ConfirmedCopy {
     const copies = readers.map((it) => new ConfirmedCopy(it));
     const confirming = copies.map((it) => it.reader.confirm(waitsFor && it.#skipping(waitsFor)));
     for (let at = 0; at < confirming.length; at++) {
-      if (confirming[at] !== true && !await confirming[at]) throw readers[at].decline();
+      const isConfirmed = confirming[at] === true || await confirming[at];
+      if (!isConfirmed) throw readers[at].decline();
     }
     for (const copy of copies) copy.check();
     return copies;

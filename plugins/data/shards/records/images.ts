@@ -1,16 +1,29 @@
 /**
  * Converts between the rows of a session and its _image_, the self-contained tuple that a backup
  * file holds. An image includes the session's events, which are separate rows in the shard.
+ *
+ * A subscriber resumes after the last event number that it has seen, so a number must never come to
+ * mean another event. But events may have been published since the backup. So restored events get
+ * new _stored_ numbers, above all that may have been used, and new events follow them. Where that is
+ * safe, subscribers still see the restored events under their old, _published_ numbers.
+ *
+ * For example, an image has the events 1 to 3, and numbers up to 100 may have been used:
+ *
+ *                 restored events    next event
+ *     stored      102  103  104      105
+ *     published     1    2    3      105
  */
 import { decode } from "@mycnet/protocols/codec";
 import {
   type EventRange,
   eventRow,
+  eventRowsOf,
   idempotencyRow,
+  keysInRow,
   publishedNumber,
-  recordRow,
   type Row,
   sessionOfRow,
+  type StoredTimer,
   timerFromTuple,
   timerToTuple,
   viewRecord,
@@ -26,7 +39,10 @@ import type { ShardType } from "../term/shard_type.ts";
 const imageFields = { events: 6 } as const;
 const eventFields = { values: 2 } as const;
 
-/** A shard's present rows, or those of a cut. */
+/** A session's events. Those up to `dropped` are no longer retained, and `values` has the rest. */
+type EventsImage = NonNullable<SessionImage[typeof imageFields.events]>;
+
+/** A shard's present rows, or those of a backup's point in time. */
 export interface RowSource {
   scan(range: RowRange): Generator<LiveRow>;
 }
@@ -39,20 +55,20 @@ export function imageOf(row: LiveRow, source: RowSource): SessionImage {
   if (hasOnlyState) return [key, stateVersion, state, changedAt];
   const tuples = timers.map(timerToTuple);
   if (events === undefined) return [key, stateVersion, state, changedAt, usedAt, tuples];
-  const { start, dropped, last } = events;
-  const prefix = `e${recordRow(key)}`;
-  const found = new Map(
-    source.scan({ after: prefix, before: `${prefix}:` }).map((it) => [it.key, it.value]),
-  );
+  return [key, stateVersion, state, changedAt, usedAt, tuples, eventsImageOf(key, events, source)];
+}
+
+function eventsImageOf(key: string, range: EventRange, source: RowSource): EventsImage {
+  const { start, dropped, last } = range;
+  const found = new Map(source.scan(eventRowsOf(key)).map((it) => [it.key, it.value]));
   const values = Array.from(
     { length: last - dropped },
     (_, at) => found.get(eventRow(key, dropped + 1 + at))!,
   );
-  // An image numbers its events consecutively. If all are restored ones, they keep their old
-  // numbers.
-  const shift = last - publishedNumber(events, last);
-  const stored = [start - shift, dropped - shift, values] as const;
-  return [key, stateVersion, state, changedAt, usedAt, tuples, stored];
+  // An image cannot express a jump in the numbers, so it counts back from the last event's
+  // published number. In the example above, it has 1 to 3 before the next event, then 102 to 105.
+  const storedAbovePublished = last - publishedNumber(range, last);
+  return [start - storedAbovePublished, dropped - storedAbovePublished, values];
 }
 
 /** Returns the values of a session's retained events, if it has ever had any. */
@@ -67,11 +83,8 @@ export function eventBytesOf(image: SessionImage): number {
 
 /**
  * Adds the writes that store a session to `rows`.
- *
- * Its events are renumbered above all numbers that may have been used since the backup. Otherwise a
- * subscriber could resume at a number that now means another event.
  * @param usedEvents the highest event number that the key may have used in this shard.
- * @param floor a number above all that a lost cluster has used.
+ * @param floor a number above all that the backup's cluster, which may be lost, can have used.
  */
 export function addSession(
   type: ShardType,
@@ -80,37 +93,49 @@ export function addSession(
   rows: Row[],
   floor = 0,
 ): void {
-  const [key, stateVersion, state, changedAt, usedAt = 0, timerTuples = [], stored] = image;
-  let events: EventRange | undefined;
-  if (stored !== undefined) {
-    const [start, dropped, values] = stored;
-    const lastInFile = dropped + values.length;
-    const shift = Math.max(usedEvents, floor, lastInFile) + 1 - start;
-    let last = dropped + shift;
-    for (const value of values) {
-      last++;
-      rows.push({ key: eventRow(key, last), value, due: 0 });
-    }
-    const moved = {
-      start: start + shift,
-      dropped: dropped + shift,
-      last,
-      bytes: eventBytesOf(image),
-    };
-    events = usedEvents > lastInFile ? moved : { ...moved, restored: { last, shift } };
-  }
-  // A timer that was running during the backup must not count as having crashed its host.
-  const timers = timerTuples.map((tuple) => {
-    const timer = timerFromTuple(tuple);
-    return isParked(timer) ? timer : withLosses(timer, undefined);
-  });
+  const [key, stateVersion, state, changedAt, usedAt = 0, timerTuples = [], eventsImage] = image;
+  const events = eventsImage && addEvents(key, eventsImage, usedEvents, floor, rows);
+  const timers = timerTuples.map(timerFromTuple).map(withoutCrashCount);
   rows.push(type.write(key, { stateVersion, state, usedAt, timers, events, changedAt }, allocate));
+}
+
+/** Adds the rows of an image's events under unused numbers, and returns their range. */
+function addEvents(
+  key: string,
+  [start, dropped, values]: EventsImage,
+  usedEvents: number,
+  floor: number,
+  rows: Row[],
+): EventRange {
+  const lastInImage = dropped + values.length;
+  const firstUnused = Math.max(usedEvents, floor, lastInImage) + 1;
+  const shift = firstUnused - start;
+  let last = dropped + shift;
+  let bytes = 0;
+  for (const value of values) {
+    last++;
+    bytes += value.length;
+    rows.push({ key: eventRow(key, last), value, due: 0 });
+  }
+  const range = { start: firstUnused, dropped: dropped + shift, last, bytes };
+  // If this shard may have published later events of the key, the old numbers would run backwards.
+  // Subscribers then see the stored numbers, and one that resumes at an old number gets an error.
+  const keepsPublishedNumbers = usedEvents <= lastInImage;
+  return keepsPublishedNumbers ? { ...range, restored: { last, shift } } : range;
+}
+
+/**
+ * A timer that was running during the backup must not count as having crashed its host. One that is
+ * _parked_, stopped after too many crashes, stays so.
+ */
+function withoutCrashCount(timer: StoredTimer): StoredTimer {
+  return isParked(timer) ? timer : withLosses(timer, undefined);
 }
 
 /** Returns the result in an idempotency key's row. */
 export function resultOf({ key: row, value }: LiveRow): ResultImage {
-  const [key, idempotencyKey] = row.match(/"(?:[^"\\]|\\.)*"/g)!.map((it) => JSON.parse(it));
-  const [, , expires] = decode(value) as KeyedResultTuple;
+  const [key, idempotencyKey] = keysInRow(row);
+  const [_fingerprint, _result, expires] = decode(value) as KeyedResultTuple;
   return [key, idempotencyKey, expires, value];
 }
 

@@ -26,7 +26,15 @@ import type {
   RecordReads,
 } from "../requests/requests.ts";
 import { keyOrder, rowPrefix } from "../rows/row_keys.ts";
-import { byOrder, type LiveRow, recordRows, type RowRange, sortable } from "../rows/row_order.ts";
+import {
+  allRows,
+  byOrder,
+  endOfPrefix,
+  type LiveRow,
+  recordRows,
+  type RowRange,
+  sortable,
+} from "../rows/row_order.ts";
 import { isParked } from "../rows/stored_timers.ts";
 import type { ShardCopy } from "../store/mod.ts";
 import type { ShardType } from "../term/shard_type.ts";
@@ -40,6 +48,10 @@ const countedRows = 256;
 
 /** An answer for several shards takes no further page once its states have this size. */
 const maxAnswerBytes = 2 * 1024 * 1024;
+
+const leadingAscii = /^[ -~]*/;
+/** The characters that sort before the quotation mark with which a record's row key ends. */
+const belowQuote = /[ !]/g;
 
 /** The bounds of a page. They are checked, since workers and clients may ask for pages too. */
 const pageSchema = z.lazy(() =>
@@ -78,6 +90,7 @@ function copySource(type: ShardType, confirmed: ConfirmedCopy): RecordSource {
     copy: reader.copy,
     untilCurrent(prefix, isFirst) {
       confirmed.check();
+      // A prepared transaction may be answered already. Only the primary can wait for its outcome.
       if (isFirst && reader.prepared.length > 0) throw reader.decline();
       return confirmed.untilCurrent((row) => row.startsWith(prefix));
     },
@@ -149,9 +162,7 @@ async function total(
 ): Promise<number> {
   const { copy } = source;
   await source.untilCurrent("", true);
-  const parts = of === "bytes"
-    ? copy.totals("size", { after: "", before: "~" })
-    : copy.totals("count", recordRows);
+  const parts = of === "bytes" ? copy.totals("size", allRows) : copy.totals("count", recordRows);
   let total = 0;
   for await (const part of parts) {
     total += part;
@@ -168,10 +179,11 @@ async function countPartition(
   step: QueryStep,
 ): Promise<number> {
   const { copy } = source;
-  await source.untilCurrent(rowPrefix(`${partition}/`), true);
-  const before = rowPrefix(`${partition}0`); // The character after the slash.
+  const prefix = rowPrefix(`${partition}/`);
+  await source.untilCurrent(prefix, true);
+  const before = endOfPrefix(prefix);
   let total = 0;
-  let after = rowPrefix(`${partition}/`);
+  let after = prefix;
   while (true) {
     await copy.prefetchRange(after, countedRows, before);
     const keys = await step(() => {
@@ -215,10 +227,9 @@ function listPages(
 function rowsOfQuery({ prefix, after }: Pick<PageQuery, "prefix" | "after">): RowRange {
   const start = rowPrefix(prefix);
   const from = keyOrder(after) > sortable(start) ? rowPrefix(after) : start;
-  // The end is the successor of the prefix's leading ASCII characters. The range may be too wide.
-  const ascii = /^[ -~]*/.exec(start)![0];
-  const end = ascii.slice(0, -1) + String.fromCharCode(ascii.charCodeAt(ascii.length - 1) + 1);
-  return { after: from, before: end };
+  // `endOfPrefix` needs ASCII, so the range is too wide for a prefix with other characters.
+  const [asciiStart] = leadingAscii.exec(start)!;
+  return { after: from, before: endOfPrefix(asciiStart) };
 }
 
 async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {
@@ -251,7 +262,7 @@ async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {
   return { sessions, next: hasMore ? sessionOfRow(rows.at(-1)!.key) : undefined };
 }
 
-/** True for a timer that is due, has failed or is parked. */
+/** True for a timer that is due, has failed, or is parked: stopped since it crashes its hosts. */
 function isLate(timer: StoredTimer, time: number): boolean {
   const { due, failures } = timer;
   return due <= time || failures > 0 || isParked(timer);
@@ -270,37 +281,58 @@ function recordOf(copy: ShardCopy, key: string): LiveRow | undefined {
 /**
  * Returns the next records in key order.
  *
- * That differs from the order of their rows, because a row's key ends with a quotation mark, which
- * sorts after a space and `!`. So the row of `a` follows those of `a b` and `a!`.
+ * That differs from the order of their rows, because a row's key is the quoted session key, and the
+ * closing quotation mark sorts after a space and `!`:
+ *
+ *     keys   a      a b    a!     ab
+ *     rows   "a b"  "a!"   "a"    "ab"
+ *
+ * So the scanned rows are sorted again. And if the page is full after `"a b"`, the scan has missed
+ * `a`, which the next page would skip.
  */
 export function recordsAfter(
   copy: ShardCopy,
-  { prefix, after, limit, maxBytes }: Pick<PageQuery, "prefix" | "after" | "limit" | "maxBytes">,
+  query: Pick<PageQuery, "prefix" | "after" | "limit" | "maxBytes">,
 ): { rows: LiveRow[]; hasMore: boolean } {
+  const { prefix, after, limit, maxBytes } = query;
   const start = rowPrefix(prefix);
-  const least = keyOrder(after);
-  const found: { order: string; row: LiveRow }[] = [];
+  const afterOrder = keyOrder(after);
+  let page: OrderedRecord[] = [];
   let bytes = 0;
   let hasMore = false;
-  for (const row of copy.scan(rowsOfQuery({ prefix, after }))) {
+  for (const row of copy.scan(rowsOfQuery(query))) {
     if (!row.key.startsWith(start)) break;
-    const order = sortable(row.key.slice(0, -1));
-    if (order <= least) continue;
+    const order = sortable(row.key.slice(0, -1)); // Without the closing quotation mark.
+    if (order <= afterOrder) continue;
     bytes += row.key.length + row.value.length;
-    found.push({ order, row });
-    hasMore = found.length >= limit || bytes >= maxBytes;
+    page.push({ order, row });
+    hasMore = page.length >= limit || bytes >= maxBytes;
     if (hasMore) break;
   }
-  // If the page's last key is `a b`, the key `a` may exist beyond the scanned rows. It comes first.
-  const last = hasMore ? sessionOfRow(found.at(-1)!.row.key)! : "";
-  for (const { index } of last.matchAll(/[ !]/g)) {
-    const key = last.slice(0, index);
-    const row = index >= prefix.length && keyOrder(key) > least ? recordOf(copy, key) : undefined;
-    if (row === undefined) continue;
-    // The page ends with this key, so that it has at most one more row.
+  const missed = hasMore ? firstMissedRecord(copy, query, page.at(-1)!.row) : undefined;
+  // The page then ends with that record, so that it has at most one row more than its limit.
+  if (missed !== undefined) page = [...page.filter((it) => it.order < missed.order), missed];
+  return { rows: page.sort(byOrder).map((it) => it.row), hasMore };
+}
+
+/** A record with its `keyOrder`. */
+interface OrderedRecord {
+  readonly order: string;
+  readonly row: LiveRow;
+}
+
+/** Returns the query's first record whose key is before that of `lastScanned`, but its row after. */
+function firstMissedRecord(
+  copy: ShardCopy,
+  { prefix, after }: Pick<PageQuery, "prefix" | "after">,
+  lastScanned: LiveRow,
+): OrderedRecord | undefined {
+  const lastKey = sessionOfRow(lastScanned.key)!;
+  for (const { index } of lastKey.matchAll(belowQuote)) {
+    const key = lastKey.slice(0, index);
     const order = keyOrder(key);
-    const earlier = found.filter((it) => it.order < order).sort(byOrder);
-    return { rows: [...earlier.map((it) => it.row), row], hasMore };
+    if (key.length < prefix.length || order <= keyOrder(after)) continue;
+    const row = recordOf(copy, key);
+    if (row !== undefined) return { order, row };
   }
-  return { rows: found.sort(byOrder).map((it) => it.row), hasMore };
 }

@@ -1,8 +1,8 @@
 /**
- * The view of a shard's rows that a repair (shard_repair.ts) works with. It counts the bytes read,
- * so that the repair can pause in time, and collects the report of what was lost.
+ * The view of a shard's rows with which a repair makes them consistent after some were lost. It
+ * counts the bytes read, so that the repair can pause in time, and collects the report of the loss.
  */
-import type { Row } from "@mycnet/protocols/sessions";
+import { keysInRow, type Row } from "@mycnet/protocols/sessions";
 import { deletionOf, type RowRange } from "../rows/row_order.ts";
 import { reportRow, unreadablePrefix } from "../store/mod.ts";
 import { readStep, type StepLimits } from "../term/scan.ts";
@@ -54,6 +54,7 @@ export class DamagedRows {
 
   /**
    * Returns the keys in a range whose rows were unreadable, and have not been written again since.
+   * For each unreadable row, the store has left a note: its key after `unreadablePrefix`.
    */
   lostKeys({ after, before }: RowRange): IteratorObject<string> {
     return this.keys({ after: unreadablePrefix + after, before: unreadablePrefix + before })
@@ -82,7 +83,7 @@ export class DamagedRows {
 /** Returns the JSON strings in a row's key. A damaged key may have none. */
 export function namesIn(row: string): string[] {
   try {
-    return (row.match(/"(?:[^"\\]|\\.)*"/g) ?? []).map((it) => JSON.parse(it));
+    return keysInRow(row);
   } catch {
     return [];
   }

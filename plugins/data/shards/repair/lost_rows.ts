@@ -1,12 +1,17 @@
 /**
- * Turns the notes that a salvage has left (store/repair/loss_rows.ts) into lines of the loss
- * report, which tell the operator what is lost or may be out of date.
+ * Writes the lines of the loss report, which tell the operator what is lost or may be out of date.
+ *
+ * A _salvage_ copies the readable rows out of a damaged file. It leaves _notes_, which are rows too:
+ * one for each row that was unreadable, and one for each range in which older versions may be back.
  */
 import { sessionOfRow } from "@mycnet/protocols/sessions";
 import { destinationOfRow } from "../outbox/outbox_rows.ts";
 import { destinationLabel, itemsOf, parseDestination } from "../outbox/receiver.ts";
-import { recordMark, type RowRange } from "../rows/row_order.ts";
+import { resultRows } from "../rows/row_keys.ts";
+import { allRows, recordMark, type RowRange } from "../rows/row_order.ts";
 import { outdatedNotes, rangeOfNote, unnamedRows } from "../store/mod.ts";
+import { restoreStateRow } from "../term/restore_state.ts";
+import { slotOfRow } from "../transactions/prepared_store.ts";
 import { type DamagedRows, namesIn, type RepairSteps } from "./damaged_rows.ts";
 
 /**
@@ -16,7 +21,7 @@ const maxNamedSessions = 100;
 
 /** Reports the rows that were unreadable. An engine reports its records by itself. */
 export function* reportLostRows(rows: DamagedRows, hasEngine: boolean): RepairSteps {
-  for (const row of rows.lostKeys({ after: "", before: "~" })) {
+  for (const row of rows.lostKeys(allRows)) {
     const text = hasEngine && row.startsWith(recordMark) ? undefined : describeRow(row);
     if (text !== undefined) rows.report(text);
     yield;
@@ -54,15 +59,18 @@ function describeRow(row: string): string | undefined {
     return `${itemsOf(destination.type)} that handlers had added for ${label}`;
   }
   if (row.startsWith(recordMark)) return sessionLabel(key);
-  if (row.startsWith('i"')) {
+  if (row.startsWith(resultRows.after)) {
     return `the result for the idempotency key ${JSON.stringify(idempotencyKey)} of ` +
       `${sessionLabel(key)}: a repeat of that call runs again`;
   }
-  if (/^t\d+$/.test(row)) {
-    return `a prepared transaction or its decision (slot ${row.slice(1)}): ` +
+  const slot = slotOfRow(row);
+  if (slot !== undefined) {
+    return `a prepared transaction or its decision (slot ${slot}): ` +
       "it may be applied only in part; see `mycnet transactions`";
   }
-  if (row === "m") return "the state of the last restore: if that was unfinished, run it again";
+  if (row === restoreStateRow) {
+    return "the state of the last restore: if that was unfinished, run it again";
+  }
   if (row === unnamedRows) return "further rows, whose names were unreadable too";
 }
 

@@ -1,5 +1,7 @@
 /**
- * Makes a shard's rows consistent after an accepted loss, before the shard serves again.
+ * Makes a shard's rows consistent after an _accepted loss_, before the shard serves again. No copy
+ * with all the data is left then, and the shard goes on from an incomplete one. Each such loss gives
+ * the shard a new _lineage_, the id of its history, under which the repair's state is recorded.
  *
  * The remaining copy may lack rows that others depend on, such as a session's events or the job
  * behind an index entry. The repair reports what was lost, and has the type's code fix the rest. It
@@ -14,6 +16,7 @@ import { restoreEventFloor } from "@mycnet/protocols/coordination";
 import { eventFloor, eventFloorRow } from "@mycnet/protocols/sessions";
 import { textOf, withoutCallContext } from "../../../../core/mod.ts";
 import type { LossReport } from "../requests/requests.ts";
+import { allRows } from "../rows/row_order.ts";
 import {
   readRepairState,
   repairStateRow,
@@ -115,7 +118,8 @@ export class ShardRepair {
           await this.#untilNoRestore(signal);
           await this.#inSlices(this.#repair(signal), signal);
         }
-        // A salvage may have left notes without any loss, if the journal has rewritten those rows.
+        // The store notes each row that a damaged file made unreadable. If the journal has rewritten
+        // those rows, there are notes to delete although nothing was lost.
         const hasNotes = this.#rows.keys(unreadableRows).some(() => true);
         if (hasNotes) await this.#inSlices(this.#rows.deleteAll(unreadableRows), signal);
         return;
@@ -161,7 +165,7 @@ export class ShardRepair {
     const rows = this.#rows;
     const lineage = term.primary.lineage!;
     if (readRepairState(term.read)?.lineage !== lineage) {
-      const wasEmpty = !rows.keys({ after: "", before: "~" }).some(() => true);
+      const wasEmpty = !rows.keys(allRows).some(() => true);
       yield* rows.deleteAll(reportRows);
       rows.write(repairStateRow({ lineage, wasEmpty, isDone: false }));
     }

@@ -3,7 +3,11 @@
  *
  * A request normally goes to its shard's _owner_, the primary. It is retried until its timeout, and
  * follows the shard through failovers and moves. A read may instead go to the nearest host that has
- * in-sync copies, and falls back to the owners if that host declines.
+ * in-sync copies, and falls back to the owners if that host declines. If an owner is unreachable, a
+ * read asks _stand-ins_, other hosts with such copies, instead of waiting for the failover.
+ *
+ *     ask, askHosts     #askOwners, which retries  ->  #send, one attempt
+ *     read, readHosts   #askCopies, then #askOwners
  */
 import { decodeViews, encode } from "@mycnet/protocols/codec";
 import {
@@ -60,6 +64,8 @@ const bulkRequests: readonly string[] = ["read", "load", "readRows", "loadRows"]
  */
 const bulkMs = 120_000;
 const inspectMs = 5000;
+/** A host sheds a query after half of its timeout, so at most about this share is left then. */
+const leftAfterShedding = 0.6;
 const retries = { initial: 20, cap: 500, least: 0.5 };
 /** The number of shards that are asked at a time. */
 export const concurrentShards = 32;
@@ -103,6 +109,7 @@ export function shardOpener(dependencies: ClientDependencies): OpenAnyShards {
 
 /** How a type's keys are placed. */
 interface Layout {
+  /** 0 until the type is resharded, and then the generation of its shards. */
   readonly id: number;
   readonly count: number;
   readonly partitioned: boolean | undefined;
@@ -190,7 +197,8 @@ class ShardClient {
   shardsOf(partition: string | undefined): readonly number[] {
     if (partition === undefined) return this.all;
     if (this.isPartitioned) return [this.shardOf(partition)];
-    if (this.layout !== 0) return this.all;
+    const wasResharded = this.layout !== 0;
+    if (wasResharded) return this.all;
     throw new MycnetError("conflict", `"${this.type}" was created without partitions`, {
       remedy: `Run \`mycnet sessions reshard ${this.type} --partitioned\`.`,
     });
@@ -280,6 +288,7 @@ class ShardClient {
       // True while every host has answered that it has nothing.
       let isCertain = all.length > 0;
       for (const node of new Set([...likely, ...all])) {
+        // Null means that the host has nothing, and undefined that it has not answered.
         const result = await this.askNode(node, request, input).catch(() => this.#checkWanted());
         isCertain &&= result === null;
         if (!result) continue;
@@ -323,7 +332,8 @@ class ShardClient {
     const node = this.#hostWithAll(shards);
     if (node === undefined) return undefined;
     const { host, identity: { self } } = this.#dependencies;
-    if (node !== self.id && shards.every((it) => this.ownerOf(it) === node)) return undefined;
+    const isRemoteOwner = node !== self.id && shards.every((it) => this.ownerOf(it) === node);
+    if (isRemoteOwner) return undefined;
     const { timeoutMs = defaultTimeoutMs, query } = this.#options;
     const untilMs = sinceMs + timeoutMs;
     try {
@@ -341,7 +351,8 @@ class ShardClient {
       if (codeOf(error) === "conflict") throw error;
       this.#checkWanted();
       if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
-      if (isReachable(this.#dependencies, node)) return undefined;
+      const hasDeclined = isReachable(this.#dependencies, node);
+      if (hasDeclined) return undefined;
       return await this.#askCopies(shards, requestFor, sinceMs);
     }
   }
@@ -447,8 +458,9 @@ class ShardClient {
     if (!hasTrait(error, "nodeFailure", "closed") || this.#options.isOnce) throw error;
     if (statedReason(error) === "newer_state") throw error;
     if (isReplaced(this.#routes, this.layout)) throw resharded(this.type);
-    // A host sheds a query after half of its timeout. A retry would then only add to the load.
-    const isShed = codeOf(error) === "overloaded" && untilMs - host.now() < 0.6 * timeoutMs;
+    // Retrying a query that has waited in a host's queue in vain would only add to the load.
+    const hasWaitedLong = untilMs - host.now() < leftAfterShedding * timeoutMs;
+    const isShed = codeOf(error) === "overloaded" && hasWaitedLong;
     if (isShed && this.#options.query !== undefined) throw error;
     if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
   }
@@ -491,7 +503,8 @@ class ShardClient {
       if (!shards.every(hasShard)) end("the shard has moved");
     });
     const client = query?.client?.slice(0, 512);
-    const address = { type: this.type, shards, ...this.layout !== 0 && { layout: this.layout } };
+    const layout = this.layout === 0 ? {} : { layout: this.layout };
+    const address = { type: this.type, shards, ...layout };
     const body = encode(
       { ...address, ...request, by, timeoutMs, client } satisfies DataRequest,
     );
@@ -525,6 +538,7 @@ class ShardClient {
     }
   }
 
+  /** Throws if the caller has aborted, or the plugin has stopped. */
   #checkWanted(): void {
     const { signal } = this.#options;
     if (signal?.aborted) throw codeOf(signal.reason) ? signal.reason : abortedError(signal);

@@ -15,6 +15,14 @@ export interface RowRange {
   readonly before: string;
 }
 
+/** All rows of a shard. Every key starts with an ASCII character below the tilde. */
+export const allRows: RowRange = { after: "", before: "~" };
+
+/** Returns the first string after all that start with a prefix, which ends in an ASCII character. */
+export function endOfPrefix(prefix: string): string {
+  return prefix.slice(0, -1) + String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1);
+}
+
 /** A row that exists. */
 export interface LiveRow extends Row {
   readonly value: Uint8Array;
@@ -61,7 +69,9 @@ export function sortable(text: string): string {
   if (!highUnit.test(text)) return text;
   return text.replace(new RegExp(highUnit, "g"), (unit) => {
     const code = unit.charCodeAt(0);
-    return String.fromCharCode(code < 0xe000 ? code + 0x2000 : code - 0x800);
+    const isSurrogate = code < 0xe000;
+    // D800..DFFF becomes F800..FFFF, and E000..FFFF becomes D800..F7FF.
+    return String.fromCharCode(isSurrogate ? code + 0x2000 : code - 0x800);
   });
 }
 

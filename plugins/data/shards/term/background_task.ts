@@ -4,7 +4,7 @@ import type { Term } from "./term.ts";
 
 /** Background work that ends with its term. */
 export class BackgroundTask {
-  /** Set if the next pass has become due while one is running: when that was, in monotonic ms. */
+  /** Since when a due pass has waited for the running one, in monotonic ms, or else Infinity. */
   dueSinceMs = Infinity;
   readonly #host: Host;
   readonly #term: Term;
@@ -21,8 +21,12 @@ export class BackgroundTask {
 
   /** Schedules a pass within `delayMs`. If one is running by then, the next starts after it. */
   wake(delayMs = 0, slackMs = 0): void {
-    if (!this.#term.isOpen || delayMs === Infinity || this.dueSinceMs < Infinity) return;
+    if (!this.#term.isOpen || delayMs === Infinity || this.#hasWaitingPass) return;
     this.#timer.by(this.#host.now() + delayMs, slackMs);
+  }
+
+  get #hasWaitingPass(): boolean {
+    return this.dueSinceMs < Infinity;
   }
 
   async #run(pass: () => Promise<void>): Promise<void> {
@@ -33,7 +37,7 @@ export class BackgroundTask {
     this.#isRunning = true;
     await pass();
     this.#isRunning = false;
-    if (this.dueSinceMs === Infinity) return;
+    if (!this.#hasWaitingPass) return;
     this.dueSinceMs = Infinity;
     this.wake();
   }

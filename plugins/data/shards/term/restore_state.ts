@@ -6,11 +6,12 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import type { ReadRow, Row } from "@mycnet/protocols/sessions";
 import type { ShardLayout } from "../../../shared/shards/layout.ts";
 
-const row = "m";
+/** The key of the row. */
+export const restoreStateRow = "m";
 
 /** The state of a shard's latest restore. */
 export interface RestoreState {
-  /** Requests of any other run are refused. */
+  /** The fencing token of that restore. Requests with any other are refused. */
   readonly run: number;
   /**
    * A restore goes from "closed" through "loading" to "open". Resharding takes the old shards from
@@ -27,7 +28,7 @@ export interface RestoreState {
 
 /** Reads the state. A shard that resharding has made starts closed. */
 export function readRestoreState(read: ReadRow, layout: ShardLayout | undefined): RestoreState {
-  const stored = read(row);
+  const stored = read(restoreStateRow);
   if (stored !== undefined) return decode(stored) as RestoreState;
   if (layout === undefined) return { run: 0, phase: "open", isPaused: false };
   return { run: 0, phase: "loading", isPaused: false, resharding: layout.generation };
@@ -35,7 +36,7 @@ export function readRestoreState(read: ReadRow, layout: ShardLayout | undefined)
 
 /** Returns the write that stores the state. */
 export function restoreRow(state: RestoreState): Row {
-  return { key: row, value: encode(state), due: 0 };
+  return { key: restoreStateRow, value: encode(state), due: 0 };
 }
 
 /** Returns why a shard does not answer during a restore. */

@@ -32,6 +32,8 @@ const pendingMs = 1000;
  * same.
  */
 const graceMs = 5000;
+/** With each run, this share of `Work.recentMs` remains, so that one slow run is forgotten. */
+const recentDecay = 0.9;
 
 /** A kind of handler: a method, or an engine's own work. */
 export interface Work {
@@ -123,7 +125,7 @@ export class RunningHandlers {
     const { method, sinceMs } = running;
     if (method.readOnly) this.#readers.delete(running);
     else this.#writers.delete(running);
-    method.recentMs = Math.max(0.9 * method.recentMs, this.#host.now() - sinceMs);
+    method.recentMs = Math.max(recentDecay * method.recentMs, this.#host.now() - sinceMs);
     if (this.#writers.size === 0) this.#move?.retry();
   };
 
@@ -132,14 +134,15 @@ export class RunningHandlers {
     return this.#move !== undefined;
   }
 
-  /** See `ShardState.postponeMove`. */
+  /** Returns true if a move must wait for handlers. The log asks repeatedly while it is pending. */
   postpone(move: PendingMove): boolean {
     this.#pending = { move, askedMs: this.#host.now() };
-    if ((move.awaitedMs ?? 0) < graceMs) return this.#writers.size > 0;
+    const neededForMs = move.awaitedMs ?? 0;
+    if (neededForMs < graceMs) return this.#writers.size > 0;
     return [...this.#writers].some((it) => !it.method.isRepeatable);
   }
 
-  /** See `ShardState.cancelMove`. */
+  /** Lets the waiting handlers start, because the shard stays here. */
   cancelMove(): void {
     this.#pending = undefined;
     for (const release of this.#waiters) release();
@@ -150,18 +153,10 @@ export class RunningHandlers {
    * at most half of its spare time, so that it can still run here or on the next primary.
    */
   hold(method: Work, deadlineMs: number): Promise<void> | undefined {
-    const move = this.#move;
-    if (move === undefined || method.isSynchronous) return undefined;
-    const [oldest] = this.#writers;
-    const isBehindSlow = oldest !== undefined && this.#host.now() - oldest.sinceMs >= slowMs;
-    // Another slow handler would only delay an urgent move, or be given up.
-    const isLikelySlow = method.recentMs >= slowMs || (isBehindSlow && oldest.method === method);
-    const wouldBeSlow = move.isUrgent && isLikelySlow && !method.isRepeatable;
-    if (isBehindSlow && !wouldBeSlow) return undefined;
-    const waitMs = Math.min(
-      wouldBeSlow ? maxHandlerMs : slowMs,
-      (deadlineMs - method.recentMs) / 2,
-    );
+    const wait = this.#waitOf(method);
+    if (wait === "none") return undefined;
+    const spareMs = deadlineMs - method.recentMs;
+    const waitMs = Math.min(wait === "long" ? maxHandlerMs : slowMs, spareMs / 2);
     if (waitMs <= 0) return undefined;
     const untilMs = this.#host.now() + waitMs;
     return new Promise((resolve) => {
@@ -172,12 +167,25 @@ export class RunningHandlers {
       };
       const recheck = (): void => {
         const leftMs = untilMs - this.#host.now();
-        if (leftMs <= 0 || (wouldBeSlow && !this.#move?.isUrgent)) return release();
+        const hasLostUrgency = wait === "long" && !this.#move?.isUrgent;
+        if (leftMs <= 0 || hasLostUrgency) return release();
         deadline = this.#deadlines.add(Math.min(leftMs, pendingMs), recheck);
       };
       let deadline = this.#deadlines.add(Math.min(waitMs, pendingMs), recheck);
       this.#waiters.add(release);
     });
+  }
+
+  /** Chooses how a new handler waits for a move, by the rules at the top of this file. */
+  #waitOf(method: Work): "none" | "brief" | "long" {
+    const move = this.#move;
+    if (move === undefined || method.isSynchronous) return "none";
+    const [oldest] = this.#writers;
+    const isBehindSlow = oldest !== undefined && this.#host.now() - oldest.sinceMs >= slowMs;
+    const isLikelySlow = method.recentMs >= slowMs || (isBehindSlow && oldest.method === method);
+    // Another slow handler would only delay an urgent move, or be given up.
+    if (move.isUrgent && isLikelySlow && !method.isRepeatable) return "long";
+    return isBehindSlow ? "none" : "brief";
   }
 
   /** Gives up all handlers and releases those that wait, once the shard takes no more work. */

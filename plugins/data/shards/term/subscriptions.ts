@@ -5,6 +5,9 @@
  * A stream starts with a _marker_, which gives its position. The retained events after that
  * position follow, and then the new ones. A subscriber that falls too far behind is ended with an
  * error.
+ *
+ * After a restore, events are stored under higher numbers than the _published_ ones that subscribers
+ * know. `resumePosition` converts to a stored number, and `publishedNumber` converts back.
  */
 import { decode } from "@mycnet/protocols/codec";
 import {
@@ -124,7 +127,8 @@ export class Subscriptions {
       if (isClosed) return {};
       const sequence = this.#add(key, after, subscriber);
       const feed = this.#feeds.getOrInsertComputed(key, () => this.#host.id());
-      if (!await row?.hasEnded()) return { value: { sequence, marker: true, feed } };
+      const hasEnded = await row?.hasEnded();
+      if (!hasEnded) return { value: { sequence, marker: true, feed } };
       subscriber.end();
       return { value: { sequence, marker: true } };
     };
@@ -192,7 +196,7 @@ export class Subscriptions {
       subscriber.push(publishedNumber(range, sequence), event.slice());
     }
     this.#subscribers.getOrInsert(key, new Set()).add(subscriber);
-    // Position 0 says that no event is missing: see `gapBetween`.
+    // A first event need not have the number 1. Position 0 tells the subscriber that none is missing.
     const hasAllEvents = after === 0 && position === range?.start;
     return hasAllEvents ? 0 : publishedNumber(range, position);
   }

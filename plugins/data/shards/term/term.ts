@@ -5,6 +5,10 @@
  * Reads see uncommitted changes, so the next call need not wait for a commit. In return, no result
  * may leave the node until everything that it could have seen is committed. `answer` and `fail`
  * wait for that, and `answer(null)` is the usual way to wait for all changes so far.
+ *
+ * A change is `append`ed to the log and the overlay. Once it is committed, `apply` moves it from the
+ * overlay to the copy and tells the term's _parts_, such as the outbox and the indexes. A change may
+ * carry a _receipt_: its call's result, which a retry gets instead of running again.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import {
@@ -80,9 +84,9 @@ export class Term implements PrimaryTerm {
   /** The size of the uncommitted rows and results, in bytes. */
   pendingBytes = 0;
   restore: RestoreState;
-  /** True after an accepted loss, until the rows are consistent again. Nothing is served then. */
+  /** True after the shard has lost data, until its rows are consistent. Nothing is served then. */
   needsRepair: boolean;
-  /** See `RepairState.eventFloor`. */
+  /** A number above all events that the last repaired loss may have included, or 0. */
   repairedEventFloor: number;
   readonly hooks: WriteHooks<Cause> = new WriteHooks();
   /** True if changes are recorded in a history, which needs their causes. */
@@ -229,8 +233,10 @@ export class Term implements PrimaryTerm {
    * Events up to this number may have been published and then lost, so new ones must be above it.
    */
   get lostEventFloor(): number {
-    // A recovery's revision is a `restoreFloor`, of which `restoreEventFloor` is a quarter.
-    return Math.max(Math.floor(this.primary.recovery / 4), this.repairedEventFloor);
+    // A recovery of the cluster may lose events too. Its revision derives from the clock, and a
+    // quarter of it is the `restoreEventFloor` of that moment.
+    const recoveredFloor = Math.floor(this.primary.recovery / 4);
+    return Math.max(recoveredFloor, this.repairedEventFloor);
   }
 
   /** Returns the latest record of a session. */
@@ -274,6 +280,7 @@ export class Term implements PrimaryTerm {
     const bytes = sizeOf(change);
     this.#checkRoom(change, bytes);
     const { primary } = this;
+    // Small changes share an entry, for which the log reserves room. A large one gets its own.
     const isBatched = this.#callLog(() => primary.reserve(entryBytesOf(change), this.#takeBatch));
     if (isBatched) {
       this.#batch ??= new ChangeBatch();
@@ -293,6 +300,7 @@ export class Term implements PrimaryTerm {
 
   /** Like `append`, for rows of a restore. `read` may see them only once they are committed. */
   load(rows: readonly Row[], time: number): void {
+    // A bulk entry runs no hooks, but a running backup needs its hook to save the old rows.
     if (this.hooks.saveForCut !== undefined) return this.append({ time, rows });
     this.#checkRoom({ time, rows }, 0);
     this.#callLog(() => this.primary.append(encodeBulk(rows)));
@@ -307,7 +315,7 @@ export class Term implements PrimaryTerm {
   setRestore(change: Partial<RestoreState>, rows: readonly Row[] = []): void {
     const before = this.restore;
     const state = { ...before, ...change };
-    // This is the only change that a frozen shard takes.
+    // A shard that resharding has frozen refuses all other changes, so it is thawed for this one.
     if (before.phase === "frozen") this.restore = { ...before, phase: "closed" };
     try {
       this.write([restoreRow(state), ...rows]);
@@ -357,7 +365,10 @@ export class Term implements PrimaryTerm {
     for (const change of changes) {
       const { rows, receipt } = change;
       this.pendingBytes -= sizeOf(change);
-      for (const row of rows) if (this.#rows.get(row.key) === row) this.#rows.delete(row.key);
+      for (const row of rows) {
+        const isLatestWrite = this.#rows.get(row.key) === row;
+        if (isLatestWrite) this.#rows.delete(row.key);
+      }
       if (receipt === undefined) continue;
       const receipts = this.#receipts.get(receipt.sequence)!;
       if (receipts.length === 1) this.#receipts.delete(receipt.sequence);
@@ -439,7 +450,7 @@ export class Term implements PrimaryTerm {
 
   #checkRoom({ receipt, time }: Change, bytes: number): void {
     const { copy, pendingBytes } = this;
-    // The log's own limit counts only the differences.
+    // The log has a limit too, but it sees large rows only as differences from their old values.
     if (pendingBytes + bytes > maxPendingBytes) {
       const message = `${this.#type} has ${pendingBytes} bytes of changes waiting to be replicated`;
       throw new CallError("overloaded", message);

@@ -4,6 +4,11 @@
  * A _branch_ is the part of one transaction attempt that runs on one shard. It sends the body's
  * calls to that shard one at a time, and later the steps of two-phase commit as _control_ calls
  * (wire.ts). shard_participant.ts is the other side.
+ *
+ * Until a branch is prepared, it exists only in the memory of one _term_, a node's time as the
+ * shard's primary. Each call's header tells the primary what this side has seen, so that it notices
+ * a lost branch. The body then runs again. One branch may be the _decider_: its shard commits its
+ * changes and stores the transaction's outcome in one step.
  */
 import type { Priority } from "@mycnet/protocols/frame";
 import {
@@ -255,10 +260,13 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
   readonly #metadata: ParentCall["metadata"];
   /** Settles when all calls so far have ended. */
   #latest: Promise<unknown> | undefined;
-  /** These four go into each call's header. See `CallHeader`. */
+  /** The number of the latest call, from 1. */
   #number = 0;
+  /** The number of the last call that may have run, or 0. */
   #previous = 0;
+  /** How many calls have succeeded. */
   #succeeded = 0;
+  /** The only term in which the branch may start. Without one, it cannot be the decider. */
   #term: string | undefined;
   /** The rows that the branch's commit adds to the shard's outbox. */
   #outboxRows: readonly string[] = [];
@@ -326,9 +334,10 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
       await this.#sendStep(["decide", xid, others as string[]], timeoutMs);
     } catch (error) {
       if (isBranchLost(error)) this.#context.retry(error);
+      if (isAborted(error)) throw error;
       // The outcome is unknown. But if an abort still finds the branch, it has not committed.
-      const abort = () => this.#sendControl(["abort", ""], abortMs).catch(() => false);
-      if (isAborted(error) || await abort() === true) throw error;
+      const foundBranch = await this.#sendControl(["abort", ""], abortMs).catch(() => false);
+      if (foundBranch === true) throw error;
       const message = `its deciding shard did not confirm the commit (${textOf(error)})`;
       throw new MycnetError("transaction_unknown", message, { cause: error });
     }
@@ -354,8 +363,9 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
       return result;
     } catch (error) {
       // The body has seen nothing of the earlier term, so it need not run again.
-      if (termOf(error) !== undefined && this.#previous === 0 && restarts < maxRestarts) {
-        this.#term = termOf(error);
+      const newTerm = termOf(error);
+      if (newTerm !== undefined && this.#previous === 0 && restarts < maxRestarts) {
+        this.#term = newTerm;
         return await this.#send(call, ambient, restarts + 1);
       }
       if (partsOf(error, "mayHaveRun").mayHaveRun === true) this.#previous = number;

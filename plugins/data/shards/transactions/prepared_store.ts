@@ -19,11 +19,17 @@ import type { Cause } from "../term/term_part.ts";
 
 const headerRow = "t";
 const slotRow = (slot: number): string => `t${slot}`;
+const slotPattern = /^t(\d+)$/;
 const commitRow = (count: number): string => `c${count % rememberedCommits}`;
 const rememberedCommits = 256;
 const commitRows: RowRange = { after: "c", before: "c:" };
 /** The rows of all slots. */
 export const slotRows: RowRange = { after: "t", before: "u" };
+
+/** Returns the number of the slot that a row is, or undefined for any other row. */
+export function slotOfRow(row: string): string | undefined {
+  return slotPattern.exec(row)?.[1];
+}
 
 /** The notification for subscribers when a call's changes commit. */
 export interface Notice {
@@ -40,6 +46,7 @@ export interface Notice {
 /** A transaction's changes to one shard. */
 export interface PreparedWork {
   readonly id: string;
+  /** Its global id, by which recovery finds out who decides it. */
   readonly xid: string;
   /** The id of the node that may commit or abort it. */
   readonly coordinator: string;
@@ -93,9 +100,9 @@ export class PreparedStore {
    */
   load(): PreparedWork[] | undefined {
     const stored = this.#term.read(headerRow);
-    const header = stored ?? (this.#term.needsRepair ? this.#deriveHeader() : undefined);
-    if (header === undefined) return undefined;
-    const [version, slots, commits] = decode(header) as number[];
+    const encoded = stored ?? (this.#term.needsRepair ? this.#deriveHeader() : undefined);
+    if (encoded === undefined) return undefined;
+    const [version, slots, commits] = decode(encoded) as number[];
     checkFormat("prepared sessions", `shard ${this.#term.primary.shard}`, version);
     if (stored !== undefined) this.#header = "committed";
     this.#slotCount = slots;
@@ -208,6 +215,7 @@ export class PreparedStore {
     return header(slots, hasCommits ? rememberedCommits : 0).value;
   }
 
+  /** Appends a change together with the write that stores `work` in a free or new slot. */
   #add(work: PreparedWork, change: PendingChange & { readonly rows: Row[] }, cause?: Cause): void {
     const slot = this.#free.at(-1) ?? this.#slotCount;
     change.rows.push({ key: slotRow(slot), value: encodeWork(work), due: 0 });
@@ -218,6 +226,7 @@ export class PreparedStore {
     this.#slots.set(work.id, slot);
   }
 
+  /** Appends `rows` together with the writes that free the slots of some transactions. */
   #finish(
     ids: readonly string[],
     rows: Row[],
@@ -231,7 +240,7 @@ export class PreparedStore {
     this.#free.push(...slots);
   }
 
-  /** Leaves out a write that would lower the event floor. */
+  /** Leaves out a write that would lower the event floor, the high-water mark of event numbers. */
   #applicable(rows: readonly Row[]): Row[] {
     return rows.filter((it) => it.key !== eventFloorRow || this.#raisesFloor(it));
   }

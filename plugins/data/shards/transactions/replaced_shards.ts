@@ -41,6 +41,7 @@ export class ReplacedShards implements TermPart {
     return this.#lineages.includes(lineage);
   }
 
+  /** On an old shard: passes on its own lineage, followed by those that it has inherited. */
   leave(): Inheritance {
     if (!this.#hasTransactions() && this.isEmpty) return {};
     const { primary } = this.#term;
@@ -49,6 +50,7 @@ export class ReplacedShards implements TermPart {
     return { [inheritance]: [lineageOf(termId(primary)), ...earlier] };
   }
 
+  /** On a new shard: stores the lineages that all old shards have passed on. */
   inherit(left: (name: string) => readonly unknown[]): void {
     const lists = left(inheritance) as readonly string[][];
     if (lists.length === 0) return;

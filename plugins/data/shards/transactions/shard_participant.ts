@@ -10,6 +10,10 @@
  * other data. So a branch that has ended without a decision can never commit. To ensure that, the
  * first call leaves a _mark_, an empty call result. The mark is in memory if the call is bound to
  * this term, and otherwise in the log.
+ *
+ * A _term_ is one node's time as the shard's primary. A _lineage_ identifies the shard's history, and
+ * changes when data is lost or resharded. An _xid_ is a transaction's global id. _Recovery_ is the
+ * service that finishes the transactions of failed coordinators.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { ReceiptTable, type Row } from "@mycnet/protocols/sessions";
@@ -146,13 +150,8 @@ export class ShardParticipant {
       this.#addPrepared(work);
       type.host.mark?.("transaction.branchInherited");
     }
-    // An earlier term may have run the shard's first transaction without storing anything, and its
-    // coordinator may have recorded this shard. So even an unused shard registers once.
-    if (found !== undefined || term.primary.epoch > 1) this.#startRecovery();
-    if (found === undefined) {
-      this.#recovery?.dispose();
-      this.#recovery = undefined;
-    }
+    if (found !== undefined) this.#startRecovery();
+    else if (term.primary.epoch > 1) this.#reportUnusedToRecovery();
     term.primary.signal.addEventListener("abort", () => this.close(), { once: true });
   }
 
@@ -174,9 +173,8 @@ export class ShardParticipant {
     // An earlier call still runs if this is its retry, or if the coordinator has given up on it.
     while (branch.running !== undefined) await branch.running;
     this.#checkLive(branch);
-    if (header.number === branch.number && branch.result !== undefined) {
-      return await term.answer(branch.result.value);
-    }
+    const isRetry = header.number === branch.number;
+    if (isRetry && branch.result !== undefined) return await term.answer(branch.result.value);
     if (header.number < branch.number) throw branchLost("this call is a late duplicate");
     this.#checkCalls(branch, header);
     branch.number = header.number;
@@ -185,9 +183,17 @@ export class ShardParticipant {
     const ended = () => branch.running = undefined;
     branch.running = result.then(ended, ended);
     const value = await result.catch((error) => term.fail(error));
-    // The commit or abort will confirm the term, so the answer only waits for uncommitted changes.
-    const isCommitted = !term.isChanging(context.sessionCall.key) && !this.#store.isCreating;
-    return header.term !== undefined && isCommitted ? value : await term.answer(value);
+    return this.#mayAnswerAtOnce(header, context) ? value : await term.answer(value);
+  }
+
+  /**
+   * An answer normally waits for the log, which proves that this node is still the primary. For a
+   * branch that is bound to this term, its commit or abort proves that later. So its call only waits
+   * if it depends on an uncommitted write.
+   */
+  #mayAnswerAtOnce(header: CallHeader, { sessionCall }: SessionCallContext): boolean {
+    if (header.term === undefined) return false;
+    return !this.#dependencies.term.isChanging(sessionCall.key) && !this.#store.isCreating;
   }
 
   /** Runs a step of the commit. An abort returns false if the branch had lost its locks. */
@@ -292,27 +298,24 @@ export class ShardParticipant {
       const message = `the host of ${type.name} does not run the transactions plugin`;
       throw new CallError("plugin_missing", message);
     }
-    if (previous === 0 && (header.term ?? this.#termId) !== this.#termId) {
-      throw wrongTerm(this.#termId);
-    }
-    const mark = header.term === undefined
-      ? term.resultOf(client, sequence)
-      : this.#started.find(client, sequence);
-    if (previous > 0 || this.#prepared.has(id) || mark !== undefined) {
-      throw branchLost("an older one needed them, or the shard has moved");
-    }
+    const isFirstCall = previous === 0;
+    const isBound = header.term !== undefined;
+    if (isFirstCall && isBound && header.term !== this.#termId) throw wrongTerm(this.#termId);
+    const mark = isBound ? this.#started.find(client, sequence) : term.resultOf(client, sequence);
+    const hasStartedBefore = !isFirstCall || this.#prepared.has(id) || mark !== undefined;
+    if (hasStartedBefore) throw branchGone();
     if (this.#branches.size + this.#prepared.size + this.#store.decisions.size >= maxBranches) {
       throw new CallError("overloaded", `${this.#name} has ${maxBranches} transactions already`);
     }
     const time = type.host.wallTime();
     const expires = time + leftMs + markGraceMs;
     const receipt = { client, sequence, acknowledged, expires, result: noResult };
-    if (header.term === undefined) {
-      term.append({ time, rows: [], receipt });
-    } else {
+    if (isBound) {
       this.#store.create();
       this.#started.add(receipt);
       this.#started.expire(time);
+    } else {
+      term.append({ time, rows: [], receipt });
     }
     this.#startRecovery();
     const branch: Branch = {
@@ -411,7 +414,7 @@ export class ShardParticipant {
       this.#store.create();
       return this.#startRecovery();
     }
-    if (branch === undefined) throw branchLost("an older one needed them, or the shard has moved");
+    if (branch === undefined) throw branchGone();
     this.#checkCalls(branch, header);
     const { coordinator, notices, cause } = branch;
     const keys = this.#locks.keysOf(id);
@@ -438,6 +441,7 @@ export class ShardParticipant {
     try {
       if (branch === undefined) this.#checkDecided(header, others, context);
       else this.#commitAsDecider(branch, header, xid, others, context);
+      // A retry no longer knows the branch's messages, so its caller waits for the latest ones.
       const sent = branch === undefined ? outbox.lastRows() : messageRowsIn(branch.rows.values());
       return term.answer(successAnswer(sent, context));
     } catch (error) {
@@ -476,16 +480,22 @@ export class ShardParticipant {
   #checkDecided(header: CallHeader, others: readonly string[], context: SessionCallContext): void {
     const { client, sequence } = context.sessionCall;
     const result = this.#dependencies.term.resultOf(client, sequence);
-    if (result instanceof Uint8Array || header.previous + others.length === 0) return;
+    const hasCommitted = result instanceof Uint8Array;
+    const hasNothingToCommit = header.previous === 0 && others.length === 0;
+    if (hasCommitted || hasNothingToCommit) return;
+    // A missing result proves that there was no commit, unless results were lost since.
     const lineage = lineageOf(header.term ?? "");
     const hasAllResults = lineage === lineageOf(this.#termId) || this.#replaced.has(lineage);
-    if (result === undefined && hasAllResults) {
-      throw branchLost("an older one needed them, or the shard has moved");
-    }
+    if (result === undefined && hasAllResults) throw branchGone();
     throw new CallError("answer_gone", `${this.#name} no longer knows whether it has committed`);
   }
 
-  /** See `DecidingParticipant.decisionOf`. The answer counts once the term is confirmed. */
+  /**
+   * Answers a shard that asks this decider for an outcome: the other participants if the transaction
+   * has committed, or undefined if it still runs or its decision may be lost. The answer counts once
+   * the term is confirmed.
+   * @param aborts true if the asker cannot wait, so that a running branch is aborted.
+   */
   #decisionOf(xid: string, aborts: boolean): readonly string[] | "aborted" | undefined {
     const { id, history } = this.#fieldsOf(xid)!;
     if (aborts) {
@@ -540,6 +550,16 @@ export class ShardParticipant {
   }
 
   /**
+   * An earlier term may have run the shard's first transaction without storing anything, and its
+   * coordinator may have recorded this shard. So even an unused shard registers, for a moment.
+   */
+  #reportUnusedToRecovery(): void {
+    this.#startRecovery();
+    this.#recovery?.dispose();
+    this.#recovery = undefined;
+  }
+
+  /**
    * Registers this shard with transaction recovery, which finishes the work of failed coordinators.
    */
   #startRecovery(): void {
@@ -582,7 +602,15 @@ export class ShardParticipant {
   }
 }
 
-/** Returns the answer to a `prepare` or `decide` that has succeeded. */
+/** Returns the error for a branch that has started, but is no longer here. */
+function branchGone(): CallError {
+  return branchLost("an older one needed them, or the shard has moved");
+}
+
+/**
+ * Returns the answer to a `prepare` or `decide` that has succeeded: the branch's outbox rows if the
+ * coordinator can wait for their delivery, and otherwise true.
+ */
 function successAnswer(sent: readonly string[], { metadata }: SessionCallContext): ControlAnswer {
   return sent.length > 0 && metadata[awaitsDelivery] !== undefined ? sent : true;
 }

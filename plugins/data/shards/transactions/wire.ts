@@ -4,6 +4,9 @@
  * A transaction's calls to one shard are sent one at a time, each with a header in
  * `SessionCall.transaction`. The steps of the commit are calls of one more method of the session
  * type, so its routing, retries and access rules apply to them too.
+ *
+ * A _branch_ is a transaction's work on one shard, and its _xid_ is its global id. A _term_ is one
+ * node's time as the primary. A _lineage_ identifies the shard's history, and changes with a loss.
  */
 import { isTransactionId, maxShardXidLength } from "@mycnet/protocols/transactions";
 import { z } from "zod";
@@ -22,6 +25,7 @@ export { controlMethod };
 /** The maximum number of transactions in one shard, including the decisions that it holds. */
 export const maxBranches = 4096;
 
+/** `<id> <leftMs> <number> <previous> <succeeded>`, and optionally a term id. */
 const headerPattern = /^(\S+) (\d{1,9}) (\d{1,9}) (\d{1,9}) (\d{1,9})(?: (\w+\.\d+))?$/;
 const controlInput = z.tuple([
   z.enum(["prepare", "commit", "abort", "move", "decide", "forget", "await"]),
@@ -83,8 +87,8 @@ export function formatHeader(header: CallHeader): string {
 
 /** Parses a header. @throws `invalid_argument`. */
 export function parseHeader(text: string | undefined): CallHeader {
-  const [, id = "", leftMs, number, previous, succeeded, term] = headerPattern.exec(text ?? "") ??
-    [];
+  const fields = headerPattern.exec(text ?? "")?.slice(1) ?? [];
+  const [id = "", leftMs, number, previous, succeeded, term] = fields;
   if (isTransactionId(id) && +leftMs <= transactionLimits.timeoutMs) {
     return {
       id,
