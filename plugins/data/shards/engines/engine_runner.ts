@@ -1,5 +1,5 @@
 /**
- * Adapts an _engine_, the code that runs queues or workflows on a shard's primary, to the shard
+ * Adapts an _engine_, a plugin's code that serves its own rows on a primary, to the shard
  * runtime. Each of the engine's rows is stored as the state of a session with that key.
  *
  * Towards the runtime, it is the `CallRunner` of a primary: it orders each key's calls, answers
@@ -141,7 +141,9 @@ export class EngineRunner implements CallRunner, TermPart {
     if (repair) yield* repair(damagedShard(this.#shardFor(signal), bundling, rows, time));
   }
 
-  /** A bundle, a row that holds several small ones, is backed up as those. Any release reads them. */
+  /**
+   * A bundle, a row that holds several small ones, is backed up as those. Any release reads them.
+   */
   imagesOf(image: SessionImage): SessionImage[] {
     const { bundling } = this.#definition;
     const [key, stateVersion, state, changedAt] = image;

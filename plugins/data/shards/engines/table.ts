@@ -169,7 +169,8 @@ export class Table {
         const key = keyOf(index);
         const reading = this.prefetch(key);
         if (reading !== undefined) {
-          // A row that is missing again after its group was read has been evicted: the cache is full.
+          // A row that is missing again after its group was read has been evicted: the cache is
+          // full.
           const wasEvicted = index < requestedEnd;
           return wasEvicted ? reading : readGroup();
         }

@@ -4,8 +4,8 @@
  *
  * A subscriber resumes after the last event number that it has seen, so a number must never come to
  * mean another event. But events may have been published since the backup. So restored events get
- * new _stored_ numbers, above all that may have been used, and new events follow them. Where that is
- * safe, subscribers still see the restored events under their old, _published_ numbers.
+ * new _stored_ numbers, above all that may have been used, and new events follow them. Where that
+ * is safe, subscribers still see the restored events under their old, _published_ numbers.
  *
  * For example, an image has the events 1 to 3, and numbers up to 100 may have been used:
  *

@@ -321,7 +321,9 @@ interface OrderedRecord {
   readonly row: LiveRow;
 }
 
-/** Returns the query's first record whose key is before that of `lastScanned`, but its row after. */
+/**
+ * Returns the query's first record whose key is before that of `lastScanned`, but its row after.
+ */
 function firstMissedRecord(
   copy: ShardCopy,
   { prefix, after }: Pick<PageQuery, "prefix" | "after">,

@@ -1,7 +1,8 @@
 /**
  * Makes a shard's rows consistent after an _accepted loss_, before the shard serves again. No copy
- * with all the data is left then, and the shard goes on from an incomplete one. Each such loss gives
- * the shard a new _lineage_, the id of its history, under which the repair's state is recorded.
+ * with all the data is left then, and the shard goes on from an incomplete one. Each such loss
+ * gives the shard a new _lineage_, the id of its history, under which the repair's state is
+ * recorded.
  *
  * The remaining copy may lack rows that others depend on, such as a session's events or the job
  * behind an index entry. The repair reports what was lost, and has the type's code fix the rest. It
@@ -118,8 +119,8 @@ export class ShardRepair {
           await this.#untilNoRestore(signal);
           await this.#inSlices(this.#repair(signal), signal);
         }
-        // The store notes each row that a damaged file made unreadable. If the journal has rewritten
-        // those rows, there are notes to delete although nothing was lost.
+        // The store notes each row that a damaged file made unreadable. If the journal has
+        // rewritten those rows, there are notes to delete although nothing was lost.
         const hasNotes = this.#rows.keys(unreadableRows).some(() => true);
         if (hasNotes) await this.#inSlices(this.#rows.deleteAll(unreadableRows), signal);
         return;

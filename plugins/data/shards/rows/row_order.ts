@@ -18,7 +18,9 @@ export interface RowRange {
 /** All rows of a shard. Every key starts with an ASCII character below the tilde. */
 export const allRows: RowRange = { after: "", before: "~" };
 
-/** Returns the first string after all that start with a prefix, which ends in an ASCII character. */
+/**
+ * Returns the first string after all that start with a prefix, which ends in an ASCII character.
+ */
 export function endOfPrefix(prefix: string): string {
   return prefix.slice(0, -1) + String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1);
 }

@@ -3,7 +3,9 @@
  *
  * Durable types share the file `sessions.db`. On a node without a state folder, an in-memory
  * _stand-in_ takes its place. Each memory-only type has an in-memory database of its own. Before a
- * copy opens, the file is converted from an older format and re-encrypted, if necessary.
+ * copy opens, the file is converted from an older format, and _rewritten_ if the node's encryption
+ * key, the _state key_, has changed. A damaged database is replaced, so users get it from a
+ * function.
  */
 import type { Databases, Host } from "../../../../core/mod.ts";
 import { isNearReserve } from "../../../shared/storage/disk_reserve.ts";
@@ -94,7 +96,7 @@ export class ShardDatabases implements AsyncDisposable {
     return this.#file?.conversion?.progress ?? this.#rewrite?.progress;
   }
 
-  /** See `KeyRewrite.problem`. */
+  /** Why the re-encryption has failed, if it has. */
   get unfinishedRewrite(): string | undefined {
     return this.#rewrite?.problem;
   }
@@ -152,8 +154,10 @@ export class ShardDatabases implements AsyncDisposable {
   /** Deletes the durable copies that are stored under some names. */
   async erase(isErased: (name: string) => boolean): Promise<void> {
     const { databases } = this.#node;
-    if (!(this.#file ?? this.#standIn) && !databases.exists(fileName)) return;
+    const isOpen = this.#file !== undefined || this.#standIn !== undefined;
+    if (!isOpen && !databases.exists(fileName)) return;
     const current = this.#openDurable();
+    // A conversion may be stuck for lack of space. It then erases the shards itself, to make room.
     const conversion = this.#file?.problem === undefined ? this.#file?.conversion : undefined;
     await conversion?.attempted;
     if (conversion?.isDone === false) return await conversion.erase(isErased);
@@ -180,7 +184,8 @@ export class ShardDatabases implements AsyncDisposable {
    */
   #openDurable(): () => ShardDatabase {
     const { host, databases } = this.#node;
-    const reason = this.#file ? undefined : this.#standIn?.reason ?? databases.unavailable;
+    // The first choice between the two is final.
+    const reason = this.#file ? undefined : this.whyNoDisk ?? databases.unavailable;
     if (reason !== undefined) {
       this.#standIn ??= { database: openInMemory(this.#budget.bytes), reason };
       const { database } = this.#standIn;

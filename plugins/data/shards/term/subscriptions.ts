@@ -6,8 +6,9 @@
  * position follow, and then the new ones. A subscriber that falls too far behind is ended with an
  * error.
  *
- * After a restore, events are stored under higher numbers than the _published_ ones that subscribers
- * know. `resumePosition` converts to a stored number, and `publishedNumber` converts back.
+ * After a restore, events are stored under higher numbers than the _published_ ones that
+ * subscribers know. `resumePosition` converts to a stored number, and `publishedNumber` converts
+ * back.
  */
 import { decode } from "@mycnet/protocols/codec";
 import {
@@ -196,7 +197,8 @@ export class Subscriptions {
       subscriber.push(publishedNumber(range, sequence), event.slice());
     }
     this.#subscribers.getOrInsert(key, new Set()).add(subscriber);
-    // A first event need not have the number 1. Position 0 tells the subscriber that none is missing.
+    // A first event need not have the number 1. Position 0 tells the subscriber that none is
+    // missing.
     const hasAllEvents = after === 0 && position === range?.start;
     return hasAllEvents ? 0 : publishedNumber(range, position);
   }

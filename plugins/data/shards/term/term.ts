@@ -6,9 +6,9 @@
  * may leave the node until everything that it could have seen is committed. `answer` and `fail`
  * wait for that, and `answer(null)` is the usual way to wait for all changes so far.
  *
- * A change is `append`ed to the log and the overlay. Once it is committed, `apply` moves it from the
- * overlay to the copy and tells the term's _parts_, such as the outbox and the indexes. A change may
- * carry a _receipt_: its call's result, which a retry gets instead of running again.
+ * A change is `append`ed to the log and the overlay. Once it is committed, `apply` moves it from
+ * the overlay to the copy and tells the term's _parts_, such as the outbox and the indexes. A
+ * change may carry a _receipt_: its call's result, which a retry gets instead of running again.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import {

@@ -11,9 +11,9 @@
  * first call leaves a _mark_, an empty call result. The mark is in memory if the call is bound to
  * this term, and otherwise in the log.
  *
- * A _term_ is one node's time as the shard's primary. A _lineage_ identifies the shard's history, and
- * changes when data is lost or resharded. An _xid_ is a transaction's global id. _Recovery_ is the
- * service that finishes the transactions of failed coordinators.
+ * A _term_ is one node's time as the shard's primary. A _lineage_ identifies the shard's history,
+ * and changes when data is lost or resharded. An _xid_ is a transaction's global id. _Recovery_ is
+ * the service that finishes the transactions of failed coordinators.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { ReceiptTable, type Row } from "@mycnet/protocols/sessions";
@@ -188,8 +188,8 @@ export class ShardParticipant {
 
   /**
    * An answer normally waits for the log, which proves that this node is still the primary. For a
-   * branch that is bound to this term, its commit or abort proves that later. So its call only waits
-   * if it depends on an uncommitted write.
+   * branch that is bound to this term, its commit or abort proves that later. So its call only
+   * waits if it depends on an uncommitted write.
    */
   #mayAnswerAtOnce(header: CallHeader, { sessionCall }: SessionCallContext): boolean {
     if (header.term === undefined) return false;
@@ -491,9 +491,9 @@ export class ShardParticipant {
   }
 
   /**
-   * Answers a shard that asks this decider for an outcome: the other participants if the transaction
-   * has committed, or undefined if it still runs or its decision may be lost. The answer counts once
-   * the term is confirmed.
+   * Answers a shard that asks this decider for an outcome: the other participants if the
+   * transaction has committed, or undefined if it still runs or its decision may be lost. The
+   * answer counts once the term is confirmed.
    * @param aborts true if the asker cannot wait, so that a running branch is aborted.
    */
   #decisionOf(xid: string, aborts: boolean): readonly string[] | "aborted" | undefined {

@@ -1,7 +1,7 @@
 /**
- * Caches row counts for ranges within a _group_ (see rows/row_order.ts), such as one value of an
- * index. A write drops the cached range that contains its key, so a count rereads only what has
- * changed.
+ * Caches row counts for ranges within a _group_: the rows that share a key prefix, such as the
+ * entries for one value of an index. A write drops the cached range that contains its key, so a
+ * count rereads only what has changed.
  *
  * A stored counter would instead need a read for each write, to tell a new row from an existing
  * one.
@@ -14,8 +14,8 @@ const rangeRows = 256;
 const minRangeRows = 64;
 /** This many ranges cover about a million rows, in less than 1 MiB. */
 const maxRanges = 4096;
-/** The rows that one call reads at most. */
-const stepRows = 4096;
+/** One call reads at most this many ranges. */
+const maxReads = 16;
 
 /** The keys that follow `after`, up to and including `last`. */
 interface CountedRange {
@@ -56,7 +56,8 @@ export class CountedRanges {
     const ranges = group === undefined ? undefined : this.#groups.get(group);
     if (ranges === undefined) return;
     const at = placeOf(ranges, key);
-    if (at === ranges.length || !isBelow(ranges[at].after, key)) return;
+    const isCached = at < ranges.length && isBelow(ranges[at].after, key);
+    if (!isCached) return;
     ranges.splice(at, 1);
     this.#size--;
     if (ranges.length === 0) this.#groups.delete(group!);
@@ -67,7 +68,11 @@ export class CountedRanges {
     this.#size = 0;
   }
 
-  /** Counts the rows of a range within a group. It stops after reading about `stepRows` rows. */
+  /**
+   * Counts the rows of a range within a group. It walks from the start: it jumps over a cached
+   * range that begins exactly at its position, and reads and caches the gaps. It stops after
+   * `maxReads`.
+   */
   count(group: string, { after: start, before }: RowRange): PartialCount {
     const ranges = this.#groups.get(group) ?? [];
     let at = placeOf(ranges, start);
@@ -76,12 +81,11 @@ export class CountedRanges {
     this.#groups.delete(group); // It is added again as the most recent group.
     try {
       let reads = 0;
-      while (reads < stepRows / rangeRows) {
+      while (reads < maxReads) {
         // A range that starts too early or ends too late is of no use.
         while (at < ranges.length && isBelow(ranges[at].after, after)) at++;
-        const next = at < ranges.length && isBelow(ranges[at].last, before)
-          ? ranges[at]
-          : undefined;
+        const endsInTime = at < ranges.length && isBelow(ranges[at].last, before);
+        const next = endsInTime ? ranges[at] : undefined;
         if (next?.after === after) {
           rows += next.rows;
           after = next.last;

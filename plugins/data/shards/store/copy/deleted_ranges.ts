@@ -1,5 +1,6 @@
 /**
- * Remembers runs of tombstones within a _group_ (see rows/row_order.ts), so that scans skip them.
+ * Remembers runs of tombstones, so that scans skip them. It does so within a _group_: the rows that
+ * share a key prefix, such as the entries for one value of an index.
  *
  * A tombstone stays until a flush and a merge remove it. In an index of open tasks, tombstones
  * gather at the start, where every query would read them again. Scans record the runs that they
@@ -12,6 +13,7 @@ import { isTombstone, type ScannedRow } from "./group_rows.ts";
 const minTombstones = 64;
 const maxGroups = 256;
 const maxRangesOfGroup = 16;
+const lastCharacter = /.$/su;
 
 /** The keys from `first` to `last`, both included. None has a live row. */
 interface DeletedRange {
@@ -54,7 +56,7 @@ export class DeletedRanges {
     isBackward: boolean,
     read: (part: RowRange) => Iterable<ScannedRow>,
   ): Generator<ScannedRow> {
-    const changes = this.#changes;
+    const changesAtStart = this.#changes;
     const pieces = piecesOf(range, this.#groups.get(group) ?? []);
     let run: DeletedRange | undefined;
     const extendRun = (next: DeletedRange): void => {
@@ -62,11 +64,13 @@ export class DeletedRanges {
       else run = isBackward ? join(next, run) : join(run, next);
     };
     const endRun = (): void => {
-      if (run !== undefined && changes === this.#changes) this.#add(group, run);
+      const isStillValid = changesAtStart === this.#changes;
+      if (run !== undefined && isStillValid) this.#add(group, run);
       run = undefined;
     };
     for (const piece of isBackward ? pieces.reverse() : pieces) {
-      if ("tombstones" in piece) {
+      const isKnownDeleted = "tombstones" in piece;
+      if (isKnownDeleted) {
         extendRun(piece);
         continue;
       }
@@ -122,14 +126,17 @@ function piecesOf(
 }
 
 /**
- * Returns what is left of a range on both sides of a key. The bounds are just below and above it.
+ * Returns what is left of a range on both sides of a key that is live again. For the key `k42`, the
+ * lower part ends at `k4`, and the upper part starts at `k42` plus a space. That leaves out a few
+ * more keys, such as `k41`, which is safe: scans read them again.
  */
 function split({ first, last, tombstones }: DeletedRange, key: string): DeletedRange[] {
   const half = tombstones / 2;
-  const shorter = key.replace(/.$/su, "");
+  const below = key.replace(lastCharacter, "");
+  const above = `${key} `;
   return [
-    { first, last: shorter, tombstones: half },
-    { first: `${key} `, last, tombstones: half },
+    { first, last: below, tombstones: half },
+    { first: above, last, tombstones: half },
   ].filter((it) => isBelow(it.first, it.last));
 }
 

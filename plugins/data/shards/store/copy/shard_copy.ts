@@ -12,6 +12,13 @@
  * moves them into the memtable when a read or a flush needs them.
  *
  * Besides rows, a copy holds _receipts_: the results of recent calls, which answer their retries.
+ *
+ * Other terms:
+ * - A _difference_ is an entry's patch to a large row, which needs the row's old value as its
+ *   _base_.
+ * - A _group_ is the rows that share a key prefix, such as the entries for one value of an index.
+ * - A row is _due_ when its timer or expiry must fire.
+ * - A _snapshot_ streams all rows to a new copy.
  */
 import { decode } from "@mycnet/protocols/codec";
 import {
@@ -64,6 +71,9 @@ const refusingBytes = 3 * backlogBytes;
 /** With this much, a copy that cannot write fails rather than exhaust the node's memory. */
 const maxBacklogBytes = 4 * backlogBytes;
 
+/** The stored sequence number while the stored rows are only part of a snapshot. */
+const partOfSnapshot = -1;
+
 /** The rows that are due, and the time at which the next one is. */
 export interface DueRows {
   readonly keys: readonly string[];
@@ -110,7 +120,7 @@ export class ShardCopy implements Disposable {
   #isInUse = false;
   /** True if the stored rows are obsolete. Reads ignore them, and the next flush deletes them. */
   #storedIsStale: boolean;
-  /** The entry that the stored rows reflect, or -1 if they are only part of a snapshot. */
+  /** The entry that the stored rows reflect, or `partOfSnapshot`. */
   #storedSequence = 0;
   /** The snapshots that are being sent to new copies. */
   readonly #snapshots = new Set<Snapshot>();
@@ -142,7 +152,7 @@ export class ShardCopy implements Disposable {
     // Rows without a sequence number are the remains of an interrupted snapshot.
     this.#storedIsStale = !checkpoint?.sequence;
     if (checkpoint !== undefined) {
-      this.#storedSequence = checkpoint.sequence || -1;
+      this.#storedSequence = checkpoint.sequence || partOfSnapshot;
       this.applied = checkpoint.sequence;
       if (!this.#storedIsStale) checkpoint.receipts.forEach((it) => this.receipts.load(it));
     }
@@ -185,14 +195,14 @@ export class ShardCopy implements Disposable {
   }
 
   /**
-   * Returns a promise if a backup should delay an entry until rows are flushed. See
-   * expanded_rows.ts.
+   * Returns a promise if a backup should delay an entry until rows are flushed. A small difference
+   * may become a large row, so the log's limits on entries do not bound that memory.
    */
   untilRoomFor(entry: Uint8Array): Promise<unknown> | undefined {
     return hasDifferences(entry) ? this.#budget.expanded.untilRoom() : undefined;
   }
 
-  /** See `ExpandingCopy.startFlush`. */
+  /** Starts a flush, and returns its promise, or none if the disk is stuck. */
   startFlush(): Promise<unknown> | undefined {
     this.flushSoon();
     return this.#isStuck ? undefined : this.#lastFlush;
@@ -350,19 +360,21 @@ export class ShardCopy implements Disposable {
   /** Like `apply`, for a backup: reads see the entry only after {@linkcode catchUp}. */
   defer(entry: Uint8Array, sequence: number): void {
     if (isBulkEntry(entry)) return this.applyBulk(entry, sequence);
+    if (hasDifferences(entry)) return this.#applyDifferences(entry, sequence);
     const before = this.#deferred.bytes;
-    if (hasDifferences(entry) || !this.#deferred.add(entry)) {
-      const change = this.decode(entry, sequence);
-      const dirtyBytes = this.#dirty.bytes;
-      this.apply(change, sequence);
-      if (hasDifferences(entry)) {
-        this.#budget.expanded.add(this, this.#dirty.bytes - dirtyBytes - entry.length);
-      }
-      return;
-    }
+    const isDeferred = this.#deferred.add(entry);
+    if (!isDeferred) return this.apply(this.decode(entry, sequence), sequence);
     this.applied = sequence;
     this.#changed?.();
     this.#budget.grew(this.#deferred.bytes - before);
+  }
+
+  /** Differences need their bases, so they apply at once. The budget counts what they expand to. */
+  #applyDifferences(entry: Uint8Array, sequence: number): void {
+    const change = this.decode(entry, sequence);
+    const bytesBefore = this.#dirty.bytes;
+    this.apply(change, sequence);
+    this.#budget.expanded.add(this, this.#dirty.bytes - bytesBefore - entry.length);
   }
 
   /** Decodes the next entry into whole rows. @throws if the copy has diverged and is rebuilt. */
@@ -444,7 +456,7 @@ export class ShardCopy implements Disposable {
     });
   }
 
-  /** As `ShardState.snapshot`. */
+  /** Streams all rows and receipts to a new copy, which passes the chunks to `load`. */
   async *snapshot(advance: () => void): AsyncGenerator<Uint8Array> {
     using snapshot = new Snapshot({
       stored: this.#storedIsStale ? undefined : this.#stored,
@@ -501,7 +513,11 @@ export class ShardCopy implements Disposable {
         if (!this.#dirty.has(key) && !this.#flushing?.has(key)) consider(key, due);
       }
       seen = rows.length;
-      if (seen < count || next <= Math.max(time, rows.at(-1)!.due)) break;
+      const hasSeenAll = seen < count;
+      if (hasSeenAll) break;
+      const isFull = next <= time; // A due row has found no room in `keys`.
+      const hasFoundNext = next <= rows.at(-1)!.due; // Unread rows are due no earlier.
+      if (isFull || hasFoundNext) break;
     }
     return { keys, next };
   }
@@ -588,7 +604,7 @@ export class ShardCopy implements Disposable {
       this.#isInUse = false;
       this.#storedIsStale = false;
       const isPartOfSnapshot = sequence === 0 && !isEmpty;
-      this.#storedSequence = isPartOfSnapshot ? -1 : sequence;
+      this.#storedSequence = isPartOfSnapshot ? partOfSnapshot : sequence;
       this.problem = undefined;
     } catch (error) {
       memtable.addAll(this.#dirty);

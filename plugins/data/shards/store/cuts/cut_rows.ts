@@ -25,6 +25,7 @@ const checkMs = 10_000;
 const filterBytes = 16 * 1024;
 
 interface Marker extends Cut {
+  /** The id of the shard's history. It changes when data is lost, which voids the cut. */
   readonly lineage: number | undefined;
   /** True while the saved rows are being deleted. */
   readonly hasEnded?: true;
@@ -100,7 +101,7 @@ export class CutRows {
 
   /** Sets the value that a row has in the cut. */
   set(key: string, value: Uint8Array | undefined): void {
-    this.#markSaved(key);
+    if (this.#filter !== undefined) setBit(this.#filter, filterBitOf(key));
     this.#term.write([{ key: this.#prefix + key, value: value ?? absent, due: 0 }]);
   }
 
@@ -108,11 +109,12 @@ export class CutRows {
   scan({ after, before }: RowRange): Generator<LiveRow> {
     const { copy } = this.#term;
     const prefix = this.#prefix;
-    const saved = copy.scan({ after: prefix + after, before: prefix + before }).map((
-      { key, value },
-    ): Row => (
-      { key: key.slice(prefix.length), value: isAbsent(value) ? undefined : value, due: 0 }
-    ));
+    const originalOf = ({ key, value }: LiveRow): Row => ({
+      key: key.slice(prefix.length),
+      value: isAbsent(value) ? undefined : value,
+      due: 0,
+    });
+    const saved = copy.scan({ after: prefix + after, before: prefix + before }).map(originalOf);
     return overlay(copy.scan({ after, before }), saved);
   }
 
@@ -134,7 +136,9 @@ export class CutRows {
     this.#updateWriteHook();
     if (marker === undefined) return;
     this.#prefix = `${markerRow}${marker.run.toString(36)}.${marker.attempt}:`;
-    void withoutCallContext(() => this.#cleanUp(marker));
+    void withoutCallContext(() =>
+      marker.hasEnded ? this.#deleteSavedRows(marker) : this.#endIfAbandoned(marker)
+    );
   }
 
   get #isSaving(): boolean {
@@ -150,45 +154,62 @@ export class CutRows {
     if (!rowsOfCut.test(key)) return;
     this.#inMemory?.save(key);
     if (!this.#isSaving) return;
-    if (this.#markSaved(key) || read(this.#prefix + key) === undefined) this.set(key, read(key));
+    const isFirstChange = !this.#mayBeSaved(key) || read(this.#prefix + key) === undefined;
+    if (isFirstChange) this.set(key, read(key));
   };
 
-  /** Adds a row to the filter. Returns true if it has certainly not been saved before. */
-  #markSaved(key: string): boolean {
-    const filter = this.#filter;
-    const hash = hashText(key);
-    const at = (hash >>> 3) % filterBytes;
-    if (filter === undefined) return false;
-    const bit = 1 << (hash & 7);
-    const isNew = (filter[at] & bit) === 0;
-    filter[at] |= bit;
-    return isNew;
+  /** False if the filter shows that a row has not been saved. */
+  #mayBeSaved(key: string): boolean {
+    return this.#filter === undefined || hasBit(this.#filter, filterBitOf(key));
   }
 
-  /**
-   * Runs for as long as a marker is current. For an active cut, it polls whether the backup still
-   * runs, and ends the cut if not. For an ended cut, it deletes the saved rows.
-   */
-  async #cleanUp(marker: Marker): Promise<void> {
-    const term = this.#term;
-    const { host } = this.#type;
-    const isCurrent = () => this.#marker === marker && term.isOpen;
-    let waits = !marker.hasEnded;
-    while (isCurrent()) {
+  #isCurrent(marker: Marker): boolean {
+    return this.#marker === marker && this.#term.isOpen;
+  }
+
+  /** Polls whether the backup of an active cut still runs, and ends the cut if not. */
+  async #endIfAbandoned(marker: Marker): Promise<void> {
+    while (this.#isCurrent(marker)) {
       try {
-        if (waits) await host.sleep(checkMs, term.primary.signal);
-        if (!marker.hasEnded) {
-          if (isCurrent() && !await this.#isRunning(marker.run)) this.end(marker);
-          continue;
-        }
-        await term.pause();
-        if (isCurrent() && !term.deleteSome(savedRows)) this.#store(undefined);
-        waits = false;
+        await this.#type.host.sleep(checkMs, this.#term.primary.signal);
+        if (!this.#isCurrent(marker)) return;
+        const isRunning = await this.#isRunning(marker.run);
+        if (!isRunning) this.end(marker);
       } catch {
-        waits = true; // Health reports why the shard or the Raft group does not answer.
+        // Health reports why the shard or the Raft group does not answer.
       }
     }
   }
+
+  /** Deletes the saved rows of an ended cut step by step, and then its marker. */
+  async #deleteSavedRows(marker: Marker): Promise<void> {
+    const term = this.#term;
+    let hasFailed = false;
+    while (this.#isCurrent(marker)) {
+      try {
+        if (hasFailed) await this.#type.host.sleep(checkMs, term.primary.signal);
+        await term.pause();
+        if (!this.#isCurrent(marker)) return;
+        const hadRows = term.deleteSome(savedRows);
+        if (!hadRows) this.#store(undefined);
+        hasFailed = false;
+      } catch {
+        hasFailed = true; // Health reports why the shard takes no changes.
+      }
+    }
+  }
+}
+
+function filterBitOf(key: string): number {
+  return (hashText(key) >>> 0) % (8 * filterBytes);
+}
+
+function hasBit(bits: Uint8Array, bit: number): boolean {
+  return (bits[bit >>> 3] & 1 << (bit & 7)) !== 0;
+}
+
+function setBit(bits: Uint8Array, bit: number): void {
+  bits[bit >>> 3] |= 1 << (bit & 7);
 }
 
 function isAbsent(value: Uint8Array): boolean {

@@ -7,7 +7,11 @@ import type { SqlBatch } from "../../../../../core/mod.ts";
 import type { StoredRow } from "./checksums.ts";
 import { type CheckedRow, joinChecksum, type ShardSql } from "./shard_sql.ts";
 
-/** Reads a checkpoint with its checksum. One statement, so that no write falls between the two. */
+/**
+ * Reads a checkpoint with its checksum, in one statement so that no write falls between the two. It
+ * always returns one row. `key` is null there if the checkpoint is missing, and `summed` is null if
+ * its entry in `checksums` is. If only one is missing, the file is damaged.
+ */
 const select = `SELECT iif(s.type IS NULL, NULL, '') AS key, sequence AS due, sealed,
     receipts AS value, key_id, sum, c.key AS summed FROM (SELECT 1)
     LEFT JOIN shards s ON s.type = ?1 AND s.shard = ?2 ${joinChecksum("''")}`;
@@ -21,7 +25,10 @@ export class CheckpointTable {
     this.#sql = shard;
   }
 
-  /** Returns the checkpoint with its `key_id`, if there is one. @throws if it is damaged. */
+  /**
+   * Returns the checkpoint if there is one. `key_id` names its encryption keys.
+   * @throws if it is damaged.
+   */
   read(): CheckedRow | undefined {
     return this.#sql.checked(this.#sql.all(select)[0]);
   }

@@ -53,6 +53,9 @@ const treeSchema = `
 /** The SQL that creates each part of the schema. */
 export const schema = { base: baseSchema, checksums: checksumSchema, trees: treeSchema } as const;
 
+/** Matches one definition. That of a trigger has semicolons of its own, up to its `END`. */
+const createStatement = /CREATE (TRIGGER.*?END|.*?);/gs;
+
 /** Returns the version of a file, which is 0 for a new one. */
 export function versionOf(database: SqlDatabase): number {
   return Number(database.prepare("PRAGMA user_version").get()!.user_version);
@@ -69,7 +72,7 @@ export function schemaPartsOf(database: SqlDatabase): (keyof typeof schema)[] {
 export function isSchemaIntact(database: SqlDatabase): boolean {
   const stored = definitionsOf(database).map((it) => `${it};`);
   const expected = schemaPartsOf(database).map((it) => schema[it]).join("");
-  return expected.match(/CREATE (TRIGGER.*?END|.*?);/gs)!.every((it) => stored.includes(it));
+  return expected.match(createStatement)!.every((it) => stored.includes(it));
 }
 
 /** Returns the SQL that defines a database's tables, indexes and triggers. */

@@ -81,6 +81,7 @@ export class DiskFile implements AsyncDisposable {
     await this.#database?.[Symbol.asyncDispose]();
   }
 
+  /** Sets `problem` instead of throwing if the file is damaged. */
   #open(): void {
     const { databases, cacheBytes } = this.#dependencies;
     // A repair was interrupted between its two renames.
@@ -97,12 +98,12 @@ export class DiskFile implements AsyncDisposable {
     }
   }
 
+  /**
+   * Alternates between watching for damage and repairing it. A file may be damaged at the start.
+   */
   async #run(): Promise<void> {
     const { host, release } = this.#dependencies;
     const { signal } = this.#stopped;
-    let failures = 0;
-    // The original cause. `problem` also gets the errors of failed repairs.
-    let damage = "";
     while (!signal.aborted) {
       if (this.problem === undefined) {
         await this.#scrubUntilDamaged(this.#database!);
@@ -110,19 +111,28 @@ export class DiskFile implements AsyncDisposable {
         this.problem = textOf(this.#database!.damage.reason);
         await release();
       }
-      if (failures === 0) damage = this.problem;
-      try {
-        await this.#repair(damage);
-      } catch (error) {
-        if (signal.aborted) return;
-        this.problem = `${damage}; its repair needs as much free space again, and has failed: ` +
-          textOf(error);
-        const fields = { damage, ...errorFields(error) };
-        host.log.error("Could not repair the session database; retrying.", fields);
-      }
-      failures = this.problem === undefined ? 0 : failures + 1;
-      if (failures > 0) await backOff(host, retries, failures, signal);
+      const damage = this.problem;
+      let failures = 0;
+      do {
+        try {
+          await this.#repair(damage);
+        } catch (error) {
+          if (signal.aborted) return;
+          this.#reportFailedRepair(damage, error);
+        }
+        const isRepaired = this.problem === undefined;
+        if (isRepaired) break;
+        failures++;
+        await backOff(host, retries, failures, signal);
+      } while (!signal.aborted);
     }
+  }
+
+  #reportFailedRepair(damage: string, error: unknown): void {
+    this.problem = `${damage}; its repair needs as much free space again, and has failed: ` +
+      textOf(error);
+    const fields = { damage, ...errorFields(error) };
+    this.#dependencies.host.log.error("Could not repair the session database; retrying.", fields);
   }
 
   async #scrubUntilDamaged(database: ShardDatabase): Promise<void> {
@@ -149,6 +159,7 @@ export class DiskFile implements AsyncDisposable {
       this.#open(); // An earlier attempt may have replaced the file already.
       if (this.problem === undefined) return;
     }
+    // The damaged shards. Of a file that cannot even be opened, nothing is salvaged.
     let shards: string[] | "all" = "all";
     if (this.#database !== undefined) {
       for (const name of [rebuiltName, damagedName]) databases.remove(name);

@@ -1,4 +1,8 @@
-/** Brings the whole database under the current state key, or into plaintext if that is `none`. */
+/**
+ * Re-encrypts the whole database when the _state key_, the node's key for data at rest, has
+ * changed. If that key is `none`, it decrypts the database. Each shard notes the ids of the keys
+ * that its rows may be under, and the id "" stands for plaintext.
+ */
 import { errorFields, type Logger, textOf } from "../../../../../core/mod.ts";
 import {
   hasOldShardData,
@@ -47,7 +51,7 @@ export class KeyRewrite {
 
   async #run(): Promise<void> {
     const { opener, keyId, file: { database } } = this.database;
-    if (opener === undefined) return;
+    if (opener === undefined) return; // No key is configured, neither a current nor a former one.
     const isCurrent = shardKeyNotes(database).every((it) => it === keyId);
     if (isCurrent && !hasOldShardData(database, keyId)) return;
     // Clear the mark that old data is erased. It would be wrong if the rotation were called off.

@@ -101,8 +101,12 @@ export class PlainTable {
     return database.write(statements.map((it) => ({ sql: it, width: 2, values: [type, shard] })));
   }
 
+  /**
+   * Splits the result of `sql.page`. Each of its columns lists one field of all the page's rows.
+   */
   *#rowsAfter(after: string): Generator<StoredRow> {
     const [page] = this.#sql.all(sql.page, after, pageRows);
+    // `summed` lists the keys that the table of checksums has in the same range.
     if (page.keys !== page.summed) throw this.#sql.damaged("a row or its checksum is missing");
     if (page.keys === null) return;
     const lengths = numbersOf(page.lengths);
@@ -116,7 +120,8 @@ export class PlainTable {
       start += lengths[at];
       const row = { key, due: dues[at], sealed: Number(seals[at]), value };
       // Anything unusual is read again: a large value, a rounded due time, no checksum, or damage.
-      const checked = value.length > 0 && checksumOf(row) === sums[at] ? row : this.row(key);
+      const isIntact = value.length > 0 && checksumOf(row) === sums[at];
+      const checked = isIntact ? row : this.row(key);
       if (checked === undefined) throw this.#sql.damaged("a row is out of place");
       yield checked;
     }

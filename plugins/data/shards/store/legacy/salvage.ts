@@ -1,6 +1,7 @@
 /**
- * Salvages a database that turned out to be damaged during its conversion (conversion.ts). Each
- * shard is then either in the old plain table or in its new tree. See repair/salvage.ts.
+ * Copies the readable rows out of a database that turned out to be damaged while it was converted
+ * from the old format. Each shard is then either in the old plain table or in its new LSM tree. In
+ * place of an unreadable row, the copy gets a _note_ of its key, from which the loss is reported.
  */
 import type { StoredRow } from "../database/checksums.ts";
 import { type ShardDatabase, unlessDamaged } from "../database/database.ts";
@@ -14,7 +15,7 @@ import { PlainTable } from "./plain_table.ts";
 
 const writeBytes = 1024 * 1024;
 
-/** Like `salvage`. The rows of `to` are all in trees. */
+/** Returns the damaged shards, as `type/shard`. The rows of `to` are all in trees. */
 export async function salvageUnconverted(
   from: ShardDatabase,
   to: ShardDatabase,
@@ -55,7 +56,8 @@ function tableSource(shard: ShardSql): ShardSource {
     async copyReadable(target, signal) {
       for (const group of groupRows(readableRows(table), writeBytes)) {
         signal.throwIfAborted();
-        await target.write([...new Map(group.map((it) => [it.key, it])).values()]);
+        const byKey = new Map(group.map((it) => [it.key, it])); // Notes may repeat.
+        await target.write([...byKey.values()]);
       }
     },
   };
@@ -75,7 +77,6 @@ function* readableRows(table: PlainTable): Generator<StoredRow> {
     after = keys.at(-1)!;
   }
   // A row whose checksum has vanished is in none of those pages.
-  if (unlessDamaged(() => table.hasUnlistedRows()) !== false) {
-    yield unreadableNote(unnamedRows);
-  }
+  const mayHaveUnlistedRows = unlessDamaged(() => table.hasUnlistedRows()) ?? true;
+  if (mayHaveUnlistedRows) yield unreadableNote(unnamedRows);
 }

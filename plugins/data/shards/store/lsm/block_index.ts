@@ -68,7 +68,7 @@ export function mayContain(index: Uint8Array, filterStart: number, hash: number)
 }
 
 /** Returns the first of `count` blocks that does not end before a key, or else `count`. */
-export function blockFor(index: Uint8Array, count: number, key: Uint8Array): number {
+export function firstBlockReaching(index: Uint8Array, count: number, key: Uint8Array): number {
   let low = 0;
   let high = count;
   while (low < high) {

@@ -12,7 +12,8 @@ import type { Sstable } from "./sstable.ts";
 const maxSkipped = 512;
 
 /**
- * A row that has a due time. Without a key it is a _pause_, after which no row is due before `due`.
+ * A row that has a due time. Without a key it is a _pause_: the search has skipped many rows, and
+ * lets its caller return to the event loop. No later row is due before the pause's `due`.
  */
 export interface DueRow {
   readonly key: string | undefined;
@@ -40,10 +41,17 @@ class DueList {
     return this.#cursor.key;
   }
 
-  /** Sets `isLive`, by whether a newer SSTable has replaced the current row. */
-  check(): void {
+  /**
+   * Skips the current row if a newer SSTable has replaced it. Returns false at a live row or the
+   * end.
+   */
+  skipIfReplaced(): boolean {
+    if (this.due === Infinity) return false;
     const key = searchKey(this.key);
-    this.isLive = !this.#newer.some((it) => it.find(key) !== undefined);
+    const isReplaced = this.#newer.some((it) => it.find(key) !== undefined);
+    if (isReplaced) this.advance();
+    else this.isLive = true;
+    return isReplaced;
   }
 
   /** Moves to the next row. At the end, `due` is Infinity. */
@@ -81,15 +89,13 @@ export function* dueRows(partitions: readonly Partition[]): Generator<DueRow> {
       list.advance();
     }
     // Staying with one list keeps the blocks of its partition in the cache.
-    while (!list.isLive && list.due < Infinity) {
-      list.check();
-      if (list.isLive) break;
-      list.advance();
+    while (list.skipIfReplaced()) {
       skipped++;
       if (skipped % maxSkipped !== 0) continue;
       yield { key: undefined, due: Math.min(list.due, lists.at(-1)?.due ?? Infinity) };
     }
     if (list.due === Infinity) continue;
+    // Its live row may be later than another list's, so it goes back to its place in the order.
     lists.splice(lists.findLastIndex((it) => it.due > list.due) + 1, 0, list);
   }
 }

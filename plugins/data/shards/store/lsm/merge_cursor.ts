@@ -31,6 +31,7 @@ export class MergeCursor {
   /** Returns a cursor at the next row, which is valid until the next call. */
   next(): RowCursor | undefined {
     const sources = this.#sources;
+    // The first source still stands on the row that the previous call returned.
     if (this.#hasStarted && sources.length > 0) {
       const { cursor } = sources[0];
       // Skip the older versions of the key that was just returned.

@@ -1,7 +1,8 @@
 /**
  * Builds the SSTables that a flush or a merge adds to a tree. Rows are copied as bytes, without
- * being decoded. An SSTable never spans partitions (partition.ts), so the rows are cut at their
- * bounds.
+ * being decoded. A tree's keys are divided into ranges, its _partitions_, each named by its first
+ * possible key, `low`. An SSTable never spans two, so the rows are cut at their bounds. An SSTable
+ * with a new `low` starts a new partition.
  */
 import { hashText } from "@mycnet/protocols/balancing";
 import { encodeUtf8 } from "@mycnet/protocols/utf8";
@@ -46,7 +47,7 @@ function oneRun(blocks: readonly Uint8Array[]): Uint8Array[] {
   if (filled.length < 2) return filled;
   // The blocks of a restore seldom overlap, and then their rows need not be copied.
   const bounds = filled.map(boundsOf).sort((a, b) => a.first.compare(b.first));
-  const overlap = bounds.slice(1).some((it, at) => it.first.compare(bounds[at].last) <= 0);
+  const overlap = bounds.some((it, at) => at > 0 && it.first.compare(bounds[at - 1].last) <= 0);
   return overlap ? [mergeBlocks(filled)] : bounds.map((it) => it.first.block);
 }
 
@@ -111,14 +112,16 @@ function buildForPartition(partition: Partition, blocks: readonly Uint8Array[]):
   const next = () => cursor.next() ? cursor : undefined;
   const first = RowCursor.over(blocks[0]);
   first.next();
-  if (sortable(first.key) <= partition.lastOrder) return build(partition.low, next, Infinity);
+  const overlapsOlderRows = sortable(first.key) <= partition.lastOrder;
+  if (overlapsOlderRows) return build(partition.low, next, Infinity);
   // These rows follow all older ones, as in a bulk load. They form new partitions, and need no
   // merge.
-  const low = partition.bytes >= partitionBytes / 2 ? first.key : partition.low;
+  const isHalfFull = partition.bytes >= partitionBytes / 2;
+  const low = isHalfFull ? first.key : partition.low;
   return build(low, next, evenShare(totalLength(blocks)));
 }
 
-/** Returns the output of a merge. Its input should be pinned. */
+/** Returns the output of a merge. The blocks of its input should be in memory. */
 export function buildMerge(merge: Merge): NewSstable[] {
   const { partition, count } = merge;
   const rows = new MergeCursor(inputOf(merge), "");

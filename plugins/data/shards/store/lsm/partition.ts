@@ -44,13 +44,13 @@ const { before: endOfRecords } = recordRows;
 /** An immutable stack of SSTables. Its keys range from `low` to the next partition's `low`. */
 export class Partition {
   readonly low: string;
-  /** `sortable(low)`. */
+  /** `low` in a form that `<` orders as the stored keys are. */
   readonly order: string;
   /** The newest first. */
   readonly sstables: readonly Sstable[];
-  readonly bytes: number = 0;
+  readonly bytes: number;
   /** `sortable` of its last key, or "" if it is empty. */
-  readonly lastOrder: string = "";
+  readonly lastOrder: string;
   /** The size of its live rows, once they have been measured. */
   liveBytes: number | undefined;
   /** With fewer live bytes than this, a merge is worthwhile. */
@@ -65,26 +65,13 @@ export class Partition {
     this.low = low;
     this.order = sortable(low);
     this.sstables = sstables;
-    // An SSTable that starts after all older ones replaces none of their rows.
-    const base = { bytes: 0, rows: 0 };
-    const overlapping = { bytes: 0, rows: 0 };
-    let deletions = 0;
-    for (const { summary } of sstables.toReversed()) {
-      const total = sortable(summary.first) > this.lastOrder ? base : overlapping;
-      total.bytes += summary.bytes;
-      total.rows += summary.rows;
-      deletions += summary.deletions;
-      if (sortable(summary.last) > this.lastOrder) {
-        this.lastOrder = sortable(summary.last);
-      }
-    }
+    const layers = layersOf(sstables);
+    const { base, overlapping } = layers;
+    this.lastOrder = layers.lastOrder;
     this.bytes = base.bytes + overlapping.bytes;
-    const isRewritten = overlapping.bytes >= allowanceOf(sstables) * base.bytes;
-    const hasOldVersions = this.bytes >= 2 * minGarbageBytes &&
-      (isRewritten || hasShrunk(sstables, base.rows));
-    const hasManyDeletions = deletions > 0 && deletions >= Math.min(maxDeletions, base.rows / 4);
-    this.#hasMuchGarbage = hasOldVersions || hasManyDeletions;
+    this.#hasMuchGarbage = hasManyOldVersions(sstables, layers) || hasManyDeletions(layers);
     this.#tier = newestTier(sstables);
+    // Ordinary updates leave about the base alive. Much less means that large rows have gone.
     const expectedBytes = Math.max(shrunkShare * base.bytes, minLiveShare * this.bytes);
     this.#minLiveBytes = Math.min(expectedBytes, this.bytes - minGarbageBytes);
     this.#overlappingRows = overlapping.rows;
@@ -100,7 +87,8 @@ export class Partition {
       0,
       ...this.sstables.map((it) => it.largestRowBytes ?? it.summary.bytes),
     );
-    return Math.max(0, this.bytes - this.#overlappingRows * largest) < this.#minLiveBytes;
+    const leastLiveBytes = Math.max(0, this.bytes - this.#overlappingRows * largest);
+    return leastLiveBytes < this.#minLiveBytes;
   }
 
   /**
@@ -112,8 +100,10 @@ export class Partition {
     const use = isReadByKey && this.order < endOfRecords ? "readByKey" : "scanned";
     if (this.#hasMuchGarbage || all >= maxSstables[use]) return all;
     const { count, bytes } = this.#tier;
-    const waits = use === "readByKey" && count < all && bytes > maxTierShare * this.bytes;
-    return waits ? 0 : count;
+    // A large tier would soon be written again by the merge of all, and reads by key can wait for
+    // that.
+    const isLargeTier = count < all && bytes > maxTierShare * this.bytes;
+    return use === "readByKey" && isLargeTier ? 0 : count;
   }
 
   /** True if merges have fallen so far behind that writes must wait for them. */
@@ -150,6 +140,44 @@ export function urgentMerges(partitions: readonly Partition[], isReadByKey: bool
   return merges;
 }
 
+/** A partition's SSTables, added up by whether they may replace older rows. */
+interface Layers {
+  readonly base: { bytes: number; rows: number };
+  readonly overlapping: { bytes: number; rows: number };
+  deletions: number;
+  lastOrder: string;
+}
+
+/** From the oldest on, SSTables with the keys a-f, g-k and c-h are base, base and overlapping. */
+function layersOf(sstables: readonly Sstable[]): Layers {
+  const layers: Layers = {
+    base: { bytes: 0, rows: 0 },
+    overlapping: { bytes: 0, rows: 0 },
+    deletions: 0,
+    lastOrder: "",
+  };
+  for (const { summary } of sstables.toReversed()) {
+    const followsAllOlder = sortable(summary.first) > layers.lastOrder;
+    const layer = followsAllOlder ? layers.base : layers.overlapping;
+    layer.bytes += summary.bytes;
+    layer.rows += summary.rows;
+    layers.deletions += summary.deletions;
+    if (sortable(summary.last) > layers.lastOrder) layers.lastOrder = sortable(summary.last);
+  }
+  return layers;
+}
+
+/** True if the base has been written over once or twice, or replaced by much smaller rows. */
+function hasManyOldVersions(sstables: readonly Sstable[], { base, overlapping }: Layers): boolean {
+  if (base.bytes + overlapping.bytes < 2 * minGarbageBytes) return false;
+  const isRewritten = overlapping.bytes >= allowanceOf(sstables) * base.bytes;
+  return isRewritten || hasShrunk(sstables, base.rows);
+}
+
+function hasManyDeletions({ deletions, base }: Layers): boolean {
+  return deletions > 0 && deletions >= Math.min(maxDeletions, base.rows / 4);
+}
+
 /**
  * Returns the ratio of overlapping to base bytes at which a partition is merged. It is a
  * pseudo-random number from 1 to 2, or uniform updates would make all partitions due at the same
@@ -176,7 +204,8 @@ function newestTier(sstables: readonly Sstable[]): { count: number; bytes: numbe
   let count = 0;
   let bytes = 0;
   for (const { summary } of sstables) {
-    if (count > 0 && summary.bytes > 3 * bytes / count) break;
+    const isMuchLarger = count > 0 && summary.bytes > 3 * bytes / count;
+    if (isMuchLarger) break;
     count++;
     bytes += summary.bytes;
   }

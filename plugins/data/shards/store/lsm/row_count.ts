@@ -1,5 +1,6 @@
 /**
- * Counts a partition's live rows without reading most of them.
+ * Counts the live rows of a _partition_, a key range with its own stack of SSTables, without
+ * reading most of them.
  *
  * A write does not know whether its row is new, so no counter is stored. But SSTables never change,
  * so a count of an SSTable together with all older ones stays true, and is cached. The next count
@@ -28,7 +29,7 @@ export interface CountReader {
 
 /** Counts the live rows of a partition that has SSTables. No merge may run meanwhile. */
 export async function countRows({ sstables }: Partition, reader: CountReader): Promise<number> {
-  countFromSummaries(sstables);
+  countFromSummaries(sstables); // This counts at least the oldest, which is the last.
   const firstCounted = sstables.findIndex((it) => counts.has(it));
   const newer = sstables.slice(0, firstCounted);
   const older = sstables.slice(firstCounted);
@@ -73,6 +74,8 @@ async function changeOfCount(
   older: readonly Sstable[],
 ): Promise<number | undefined> {
   const tree = new LsmTree([new Partition("", older)]);
+  // Each live write adds a row, and each write that finds an older row removes that one. So an
+  // insert counts +1, an update 0, and a deletion -1.
   let change = writes.filter((it) => !it.isDeleted).length;
   let isDamaged = false;
   await Promise.all(writes.map(({ key }) =>

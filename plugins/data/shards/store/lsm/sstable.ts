@@ -2,7 +2,7 @@
  * An SSTable (sorted string table): sorted rows that never change, in blocks with consecutive ids.
  * The blocks are, in this order:
  * 1. The rows (block.ts).
- * 2. The keys of the rows that have a due time, sorted by that time.
+ * 2. The _due rows_: the keys of the rows that have a timer or an expiry, sorted by that time.
  * 3. The index, with a Bloom filter (block_index.ts).
  *
  * The summary has the index's checksum, and the index has those of the other blocks. So a block
@@ -13,12 +13,12 @@ import { encodeUtf8 } from "@mycnet/protocols/utf8";
 import { type RowRange, sortable } from "../../rows/row_order.ts";
 import { BackwardCursor, findInBlock, RowCursor, type SearchKey } from "./block.ts";
 import type { CacheEntry } from "./block_cache.ts";
-import { blockFor, checksumAt, filterStartOf, mayContain } from "./block_index.ts";
+import { checksumAt, filterStartOf, firstBlockReaching, mayContain } from "./block_index.ts";
 import type { BlockStore } from "./block_store.ts";
 
 /** What is known of an SSTable without reading its blocks. */
 export interface SstableSummary {
-  /** The start of its partition. */
+  /** The start of its partition, the key range within which SSTables are merged. */
   readonly low: string;
   /** Its first and last key. */
   readonly first: string;
@@ -55,7 +55,7 @@ export class Sstable {
   /** The id of its index. A newer SSTable has a higher one. */
   readonly id: number;
   readonly summary: SstableSummary;
-  /** `sortable` of its first and last key. */
+  /** Its first and last key, in a form that `<` orders as the stored keys are. */
   readonly firstOrder: string;
   readonly lastOrder: string;
   /** Its first due row that may be live. Newer SSTables have replaced the earlier ones. */
@@ -111,8 +111,8 @@ export class Sstable {
 
   /** Returns a cursor at a key's row or tombstone, if it has one. */
   find(key: SearchKey): RowCursor | undefined {
-    const number = this.#blockOf(this.index(), key);
-    return number === undefined ? undefined : findInBlock(this.#block(number), key);
+    const number = this.#candidateBlock(this.index(), key);
+    return number === undefined ? undefined : findInBlock(this.#readBlock(number), key);
   }
 
   /**
@@ -138,8 +138,8 @@ export class Sstable {
     const index = this.#cachedIndex ?? await this.#fetchIndex();
     if (index === undefined) return false;
     const { rowBlocks } = this.summary;
-    const first = blockFor(index, rowBlocks, after);
-    const inRange = Math.max(0, this.#blockNear(index, before) + 1 - first);
+    const first = firstBlockReaching(index, rowBlocks, after);
+    const inRange = Math.max(0, this.#seekBlock(index, before) + 1 - first);
     const length = Math.min(inRange, Math.ceil(rowBlocks * share) + 1);
     const ids = Array.from({ length }, (_, at) => this.firstId + first + at)
       .filter((it) => store.blocks.get(it) === undefined);
@@ -152,14 +152,18 @@ export class Sstable {
   /** Returns a cursor at the first row after a key, if there is one. */
   seek(after: Uint8Array): RowCursor | undefined {
     const { rowBlocks } = this.summary;
-    const cursor = new RowCursor(this.#block, blockFor(this.index(), rowBlocks, after), rowBlocks);
+    const cursor = new RowCursor(
+      this.#readBlock,
+      firstBlockReaching(this.index(), rowBlocks, after),
+      rowBlocks,
+    );
     while (cursor.next()) if (cursor.compareKey(after) > 0) return cursor;
     return undefined;
   }
 
   /** Returns a cursor that walks backward, at the last row before a key, if there is one. */
   seekBefore(before: Uint8Array): RowCursor | undefined {
-    const cursor = new BackwardCursor(this.#block, this.#blockNear(this.index(), before));
+    const cursor = new BackwardCursor(this.#readBlock, this.#seekBlock(this.index(), before));
     while (cursor.next()) if (cursor.compareKey(before) < 0) return cursor;
     return undefined;
   }
@@ -168,7 +172,7 @@ export class Sstable {
   prefetchAt(key: Uint8Array): Promise<unknown> | undefined {
     const store = this.#store;
     const fetch = (index: Uint8Array): Promise<void> | undefined => {
-      const number = this.#blockNear(index, key);
+      const number = this.#seekBlock(index, key);
       const id = this.firstId + number;
       if (store.blocks.get(id) !== undefined) return undefined;
       return store.fetch(id, (block) => {
@@ -181,7 +185,7 @@ export class Sstable {
 
   /** Returns a cursor at one of the due rows. */
   seekDue({ block, offset }: DuePosition): RowCursor {
-    const cursor = new RowCursor(this.#block, block, this.summary.blocks);
+    const cursor = new RowCursor(this.#readBlock, block, this.summary.blocks);
     cursor.next();
     while (cursor.start < offset) cursor.next();
     return cursor;
@@ -203,7 +207,8 @@ export class Sstable {
   /** Estimates the size of its rows in a range, by the share of its blocks. */
   estimateBytes({ after, before }: RowRange): number {
     const { rowBlocks, bytes } = this.summary;
-    const blockAt = (key: string): number => blockFor(this.index(), rowBlocks, encodeUtf8(key));
+    const blockAt = (key: string): number =>
+      firstBlockReaching(this.index(), rowBlocks, encodeUtf8(key));
     const first = this.firstOrder > sortable(after) ? 0 : blockAt(after);
     const end = this.lastOrder < sortable(before) ? rowBlocks : blockAt(before);
     return Math.round(bytes * (end - first) / rowBlocks);
@@ -212,7 +217,7 @@ export class Sstable {
   /** Finds its largest row, unless that is known. It should be pinned. */
   measureRows(): void {
     if (this.largestRowBytes !== undefined) return;
-    const cursor = new RowCursor(this.#block, 0, this.summary.rowBlocks);
+    const cursor = new RowCursor(this.#readBlock, 0, this.summary.rowBlocks);
     let largest = 0;
     while (cursor.next()) largest = Math.max(largest, cursor.end - cursor.start);
     this.largestRowBytes = largest;
@@ -235,7 +240,7 @@ export class Sstable {
   }
 
   #fetchRow(index: Uint8Array, key: SearchKey, take: TakeFound<RowCursor>): Promise<void> {
-    const number = this.#blockOf(index, key);
+    const number = this.#candidateBlock(index, key);
     if (number === undefined) return Promise.resolve(undefined).then(take);
     const id = this.firstId + number;
     const find = (block: Uint8Array | undefined) =>
@@ -251,10 +256,12 @@ export class Sstable {
     return index;
   }
 
-  /** Returns the block that would have a key, or the last one. */
-  #blockNear(index: Uint8Array, key: Uint8Array): number {
+  /**
+   * Returns the block in which a seek for a key lands. Beyond the last key, that is the last block.
+   */
+  #seekBlock(index: Uint8Array, key: Uint8Array): number {
     const { rowBlocks } = this.summary;
-    return Math.min(blockFor(index, rowBlocks, key), rowBlocks - 1);
+    return Math.min(firstBlockReaching(index, rowBlocks, key), rowBlocks - 1);
   }
 
   #passesFilter(index: Uint8Array, hash: number): boolean {
@@ -262,13 +269,14 @@ export class Sstable {
     return mayContain(index, this.#filterStart, hash);
   }
 
-  #blockOf(index: Uint8Array, key: SearchKey): number | undefined {
+  /** Returns the only block that can have a key, or undefined if the index rules the key out. */
+  #candidateBlock(index: Uint8Array, key: SearchKey): number | undefined {
     if (!this.#passesFilter(index, key.hash)) return undefined;
-    const number = blockFor(index, this.summary.rowBlocks, key.bytes);
+    const number = firstBlockReaching(index, this.summary.rowBlocks, key.bytes);
     return number < this.summary.rowBlocks ? number : undefined;
   }
 
-  readonly #block = (number: number): Uint8Array => {
+  readonly #readBlock = (number: number): Uint8Array => {
     const { blocks } = this.#store;
     const id = this.firstId + number;
     const pinned = this.#pinned?.get(id);

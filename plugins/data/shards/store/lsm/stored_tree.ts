@@ -1,7 +1,11 @@
 /**
  * A shard's LSM tree in the database. It holds the current immutable version (tree.ts), and
  * replaces that with each flush or merge, in one SQLite transaction for the blocks and the
- * manifest.
+ * manifest, which lists the SSTables.
+ *
+ * The keys are divided into _partitions_ of a few megabytes, each with its own stack of SSTables.
+ * Long reads and merges take one partition at a time. They fetch its blocks in the background and
+ * _pin_ them, so that the synchronous cursors find them in memory.
  *
  * It has no locking of its own. Its user, stored_rows.ts, runs one asynchronous method at a time,
  * except for `tryPage`.
@@ -244,10 +248,12 @@ export class StoredTree {
       for (const [at, block] of blocks.entries()) {
         // Row blocks are tagged with their type, so that a salvage can find them without their
         // summary.
-        values.push(sstable.firstId + at, at < summary.rowBlocks ? type : null, shard, block);
+        const tag = at < summary.rowBlocks ? type : null;
+        values.push(sstable.firstId + at, tag, shard, block);
       }
       return sstable;
     });
+    // The write takes the blocks' buffers away, so the indexes are copied for the cache first.
     const indexes = built.map(({ blocks }) => blocks.at(-1)!.slice());
     const digest = digestOf(this.#digest, [...removed, ...added]);
     await store.database.write([

@@ -1,6 +1,10 @@
 /**
- * One version of a shard's log-structured merge tree (O'Neil et al., 1996): its partitions, and the
- * reads on them. A flush or a merge makes a new version.
+ * One version of a shard's log-structured merge tree (O'Neil et al., 1996), and the reads on it. A
+ * flush or a merge makes a new version.
+ *
+ * The keys are divided into _partitions_. Each starts at its key `low`, and has its own stack of
+ * SSTables, newest first. _Records_ are the rows of sessions. A _group_ is the rows that share a
+ * key prefix, and Bloom filters track groups as well as keys.
  */
 import { hashText } from "@mycnet/protocols/balancing";
 import type { StoredRow } from "../database/checksums.ts";
@@ -86,6 +90,8 @@ export class LsmTree {
   fetch(key: string, take: TakeFound<StoredRow>): Promise<void> | undefined {
     const wanted = searchKey(key);
     const { sstables } = this.partitions[this.partitionAt(key)];
+    // Tries the SSTables from the newest on. A Bloom filter may pass a key that its SSTable lacks,
+    // and the search then goes on with the next.
     const fetchFrom = (first: number): Promise<void> | undefined => {
       let at = first;
       while (at < sstables.length && !sstables[at].mayHave(wanted.hash)) at++;
@@ -153,7 +159,9 @@ export class LsmTree {
   }
 
   /**
-   * Returns the rows with the earliest due times, in order. The last may be a pause (see `DueRow`).
+   * Returns the rows whose timers or expiry are due first, in order. If the search takes too long,
+   * the last has no key, and its time is a lower bound for all others. The next call goes on from
+   * there.
    */
   earliest(limit: number): DueRow[] {
     this.#dueRows ??= dueRows(this.partitions);

@@ -49,13 +49,14 @@ export class CachingReader {
     return cached === undefined ? this.#stored.get(key) : cached.value;
   }
 
-  /** As `ShardCopy.prefetch`. */
+  /** Caches a row in the background. Returns no promise if there is nothing to read. */
   prefetch(key: string): Promise<void> | undefined {
     if (this.#owner !== undefined && this.#cache.touch(this.#owner, key)) return undefined;
     const running = this.#reads.size > 0 ? this.#reads.get(key) : undefined;
     if (running !== undefined) return running;
     const started = this.#stored.fetch(key, (row) => {
-      if (this.#reads.get(key) !== started) return;
+      const isOutdated = this.#reads.get(key) !== started;
+      if (isOutdated) return;
       this.#reads.delete(key);
       if (row !== undefined) this.#add(row);
     });

@@ -16,7 +16,9 @@ import {
   type RowRange,
 } from "../../rows/row_order.ts";
 
-/** A group with more keys is _large_. Only that fact is kept of it. */
+/**
+ * A group with more keys, or with one that `<` cannot order, is _large_. Only that fact is kept.
+ */
 const maxGroupKeys = 128;
 /** Groups that share this many characters are a _family_. The rest of a group is its _name_. */
 const familyLength = 8;
@@ -98,12 +100,14 @@ export class GroupFamily {
     const keys = this.peek(name);
     if (keys === undefined || keys === "large") return;
     // A write is no use of the group, so an old one is dropped rather than updated.
-    if (this.#old.delete(name)) return;
+    const wasOld = this.#old.delete(name);
+    if (wasOld) return;
     const rest = key.slice(groupLength);
     const at = placeAmong(keys, rest);
     const wasPresent = keys[at] === rest;
-    if (wasPresent === (value !== undefined)) return;
-    if (value === undefined) return this.#store(name, keys.toSpliced(at, 1), 0);
+    const isPresent = value !== undefined;
+    if (isPresent === wasPresent) return;
+    if (!isPresent) return this.#store(name, keys.toSpliced(at, 1), 0);
     const fits = keys.length < maxGroupKeys && hasPlainOrder(rest);
     this.#store(name, fits ? keys.toSpliced(at, 0, rest) : "large", keyBytes + rest.length);
   }

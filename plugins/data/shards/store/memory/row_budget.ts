@@ -24,7 +24,10 @@ const maxCacheBytes = 512 * 1024 * 1024;
 const limitShare = 1 / 32;
 /** The size of the key cache, relative to that of the row cache. */
 const keyCacheShare = 1 / 2;
-/** Rows from differences get less, since reading, rebuilding and storing each makes several copies. */
+/**
+ * Rows that are rebuilt from patches in the log get less, since reading, rebuilding and storing
+ * each makes several copies.
+ */
 const expandedShare = 1 / 128;
 /** The buffers are measured whenever they have grown by this fraction of the budget. */
 const slack = 1 / 64;
@@ -77,14 +80,19 @@ export class RowBudget {
     this.#buffers.delete(buffer);
   }
 
+  /** How much the buffers may grow between two measurements. */
+  get #slackBytes(): number {
+    const wanted = Math.max(this.bytes * slack, this.#buffers.size * slackPerBuffer);
+    return Math.min(wanted, this.bytes * maxSlack);
+  }
+
   /** Notes that a buffer has grown. This may release any buffer. */
   grew(bytes: number): void {
     this.#grownBytes += bytes;
-    const slackBytes = Math.max(this.bytes * slack, this.#buffers.size * slackPerBuffer);
-    if (this.#grownBytes < Math.min(slackBytes, this.bytes * maxSlack) || this.#isReleasing) return;
+    if (this.#grownBytes < this.#slackBytes || this.#isReleasing) return;
     this.#grownBytes = 0;
     const sizes = Array.from(this.#buffers, (buffer) => ({ buffer, size: buffer.size() }));
-    let excess = sizes.reduce((sum, it) => sum + it.size, -this.bytes);
+    let excess = sizes.reduce((sum, it) => sum + it.size, 0) - this.bytes;
     if (excess <= 0) return;
     this.#isReleasing = true; // Releasing one buffer may move its rows into another.
     try {

@@ -69,7 +69,7 @@ export class RowCache {
   get(owner: number, key: string): Row | undefined {
     const offset = this.#use(owner, key);
     if (offset === none) return undefined;
-    const length = this.#words[offset / 4 + valueLengthWord];
+    const length = this.#valueLengthAt(offset);
     if (length === absent) return { key, value: undefined, due: 0 };
     const start = offset + headerBytes + 2 * key.length;
     return { key, value: copyOf(this.#bytes.subarray(start, start + length)), due: 0 };
@@ -78,7 +78,7 @@ export class RowCache {
   /** True if it has a row with a value. That does not count as a use. */
   hasValue(owner: number, key: string): boolean {
     const slot = this.#find(owner, key);
-    return slot !== none && this.#words[this.#offsetOf(slot) / 4 + valueLengthWord] !== absent;
+    return slot !== none && this.#valueLengthAt(this.#offsetOf(slot)) !== absent;
   }
 
   /** Adds or replaces a row. A row larger than a quarter of the log is evicted instead. */
@@ -115,10 +115,10 @@ export class RowCache {
     for (let slot = 0; slot < slots; slot++) {
       if (!this.#isLive(slot)) continue;
       const offset = this.#offsetOf(slot);
-      const owner = this.#words[offset / 4];
-      const isRecord = this.#words[offset / 4 + keyLengthWord] > 0 &&
+      const owner = this.#ownerAt(offset);
+      const isRecord = this.#keyLengthAt(offset) > 0 &&
         this.#units[(offset + headerBytes) / 2] === recordMarkUnit;
-      const exists = this.#words[offset / 4 + valueLengthWord] !== absent;
+      const exists = this.#valueLengthAt(offset) !== absent;
       if (isRecord && exists) counts.set(owner, (counts.get(owner) ?? 0) + weight);
     }
     return counts;
@@ -162,7 +162,7 @@ export class RowCache {
 
   #isEntryOf(offset: number, owner: number, key: string): boolean {
     if (
-      this.#words[offset / 4] !== owner || this.#words[offset / 4 + keyLengthWord] !== key.length
+      this.#ownerAt(offset) !== owner || this.#keyLengthAt(offset) !== key.length
     ) {
       return false;
     }
@@ -179,7 +179,7 @@ export class RowCache {
       this.#grow();
     }
     const leftBytes = this.#bytes.length - this.#end % this.#bytes.length;
-    if (size > leftBytes) this.#end += leftBytes;
+    if (size > leftBytes) this.#end += leftBytes; // An entry never wraps around the log's end.
     const position = this.#end;
     this.#end += size;
     this.#index(hash, position);
@@ -238,10 +238,22 @@ export class RowCache {
     return this.#positions[slot] % this.#bytes.length;
   }
 
+  #ownerAt(offset: number): number {
+    return this.#words[offset / 4];
+  }
+
+  #keyLengthAt(offset: number): number {
+    return this.#words[offset / 4 + keyLengthWord];
+  }
+
+  #valueLengthAt(offset: number): number {
+    return this.#words[offset / 4 + valueLengthWord];
+  }
+
   #sizeAt(offset: number): number {
     return entryBytes(
-      this.#words[offset / 4 + keyLengthWord],
-      Math.max(0, this.#words[offset / 4 + valueLengthWord]),
+      this.#keyLengthAt(offset),
+      Math.max(0, this.#valueLengthAt(offset)),
     );
   }
 }

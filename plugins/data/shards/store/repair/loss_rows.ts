@@ -1,5 +1,7 @@
 /**
- * The rows in which a shard records an accepted loss.
+ * The rows in which a shard records an _accepted loss_: it goes on without some of its data. A
+ * _salvage_ copies the readable rows out of a damaged file, and a _repair_ then makes them
+ * consistent.
  *
  * | row            | meaning                                                       |
  * |----------------|---------------------------------------------------------------|
@@ -18,13 +20,14 @@ const reportPrefix = "loss/";
 export const unreadablePrefix = "loss:";
 /** Stands for the unreadable rows whose keys are unreadable too. No row has this key. */
 export const unnamedRows = "?";
+// Each range ends with the character that follows the last one of its prefix.
 export const unreadableRows: RowRange = { after: unreadablePrefix, before: "loss;" };
 export const outdatedNotes: RowRange = { after: "loss:?[", before: "loss:?]" };
 export const reportRows: RowRange = { after: reportPrefix, before: "loss0" };
 
 /** The state of a shard's latest repair. */
 export interface RepairState {
-  /** The history that it is for. */
+  /** The id of the shard's history, which each loss changes. */
   readonly lineage: number;
   /** True if the history started without any rows. */
   readonly wasEmpty: boolean;

@@ -17,6 +17,9 @@ import type { RowPage } from "../lsm/stored_tree.ts";
 import { blockStoreOf, StoredRows } from "../stored/stored_rows.ts";
 import { salvageTree } from "./salvaged_tree.ts";
 
+/**
+ * The checkpoint at the log's first entry. A checkpoint is stored as a row, its sequence as `due`.
+ */
 const firstEntry: StoredRow = { key: "", due: 1, sealed: 0, value: encode([]) };
 
 /** A shard of the damaged database. */
@@ -101,7 +104,8 @@ async function copyReadable(
 ): Promise<void> {
   await target.clear();
   await source.copyReadable(target, signal);
-  // A checkpoint's `due` is its sequence number. 0 marks an unfinished snapshot, and must stay 0.
-  const due = unlessDamaged(() => source.checkpoint.read())?.due === 0 ? 0 : firstEntry.due;
-  await target.write([], target.checkpoint.put({ ...firstEntry, due }, ""));
+  // The sequence 0 marks the rows as an unfinished snapshot, which must not start to count as data.
+  const isPartOfSnapshot = unlessDamaged(() => source.checkpoint.read())?.due === 0;
+  const checkpoint = isPartOfSnapshot ? { ...firstEntry, due: 0 } : firstEntry;
+  await target.write([], target.checkpoint.put(checkpoint, ""));
 }

@@ -17,7 +17,7 @@ import { filterStartOf, mayContain } from "../lsm/block_index.ts";
 import type { BlockStore } from "../lsm/block_store.ts";
 import { Manifest } from "../lsm/manifest.ts";
 import { Sstable } from "../lsm/sstable.ts";
-import { groupRows, type RowRange } from "../../rows/row_order.ts";
+import { allRows, groupRows, type RowRange } from "../../rows/row_order.ts";
 import { outdatedNote, unnamedRows, unreadableNote } from "./loss_rows.ts";
 
 const writeBytes = 1024 * 1024;
@@ -49,7 +49,7 @@ export async function salvageTree(
   const { sources, isComplete } = sourcesOf(store, name);
   const lost = new Set<string>(isComplete ? [] : [unnamedRows]);
   // An SSTable that has vanished with its summary may have had any key.
-  const outdated: RowRange[] = isComplete ? [] : [{ after: "", before: "~" }];
+  const outdated: RowRange[] = isComplete ? [] : [allRows];
   for (const source of sources) {
     signal.throwIfAborted();
     const remains = remainsOf(store, source);
@@ -58,7 +58,7 @@ export async function salvageTree(
     const writes = new Map<string, StoredWrite>();
     for (const key of [...replaced, ...remains.lost]) {
       lost.add(key);
-      writes.set(key, { key, value: undefined, due: 0, sealed: 0 });
+      writes.set(key, tombstoneOf(key));
     }
     for (const write of remains.writes) {
       lost.delete(write.key);
@@ -85,17 +85,23 @@ function sourcesOf(store: BlockStore, name: ShardName): { sources: Source[]; isC
     };
   });
   const isComplete = unlessDamaged(() => manifest.read()) !== undefined;
-  const listed = new Set(sources.flatMap((it) => it.ids));
-  // Without the whole manifest, search the table for further blocks of this shard.
-  let after = 0;
-  while (!isComplete) {
-    const found = unlessDamaged(() => store.database.all(nextBlock, after, name.type, name.shard));
-    const id = Number(found?.[0]?.id);
-    if (Number.isNaN(id) || id <= after) break;
-    if (!listed.has(id)) sources.push({ ids: [id] });
-    after = id;
+  if (!isComplete) {
+    const listed = new Set(sources.flatMap((it) => it.ids));
+    for (const id of rowBlocksOf(store, name)) if (!listed.has(id)) sources.push({ ids: [id] });
   }
   return { sources: sources.sort((a, b) => a.ids[0] - b.ids[0]), isComplete };
+}
+
+/** Searches the table for the ids of a shard's row blocks, until it ends or is damaged. */
+function* rowBlocksOf(store: BlockStore, { type, shard }: ShardName): Generator<number> {
+  let after = 0;
+  while (true) {
+    const found = unlessDamaged(() => store.database.all(nextBlock, after, type, shard));
+    const id = Number(found?.[0]?.id);
+    if (Number.isNaN(id) || id <= after) return;
+    yield id;
+    after = id;
+  }
 }
 
 function remainsOf(store: BlockStore, { ids, sstable }: Source): Remains {
@@ -106,7 +112,7 @@ function remainsOf(store: BlockStore, { ids, sstable }: Source): Remains {
       const key = keyOf(cursor);
       if (key === undefined) remains.knowsAllKeys = false;
       else if (!cursor.isIntact) remains.lost.push(key);
-      else remains.writes.push(cursor.row(key) ?? { key, value: undefined, due: 0, sealed: 0 });
+      else remains.writes.push(cursor.row(key) ?? tombstoneOf(key));
     }
   }
   const found = remains.writes.length + remains.lost.length;
@@ -114,6 +120,10 @@ function remainsOf(store: BlockStore, { ids, sstable }: Source): Remains {
     remains.knowsAllKeys = false;
   }
   return remains;
+}
+
+function tombstoneOf(key: string): StoredWrite {
+  return { key, value: undefined, due: 0, sealed: 0 };
 }
 
 /** Returns a row's key if it is intact. */

@@ -1,4 +1,9 @@
-/** The changes that a primary makes between two flushes of its log. They become one entry. */
+/**
+ * The changes that a primary makes between two flushes of its log. They become one entry.
+ *
+ * A large row is replicated as its difference from a _base_, the value that the backups have. That
+ * is the value before the batch's first write of the row, so the batch remembers it then.
+ */
 import type { Change, ReadRow, Receipt, Row } from "@mycnet/protocols/sessions";
 import { copyOf } from "../../../../../core/mod.ts";
 import { encodeWithDifferences, isLargeRecord } from "./differences.ts";

@@ -16,6 +16,7 @@ import {
   type ReadRow,
   type Row,
 } from "@mycnet/protocols/sessions";
+import { recordMark } from "../../rows/row_order.ts";
 import { joinParts, type Part, partsOf } from "../../rows/value_parts.ts";
 
 const entryVersion = 2;
@@ -72,10 +73,10 @@ export function changedKeys(entry: Uint8Array): string[] {
 }
 
 function isDifference({ key }: Row): boolean {
-  return key.startsWith(`${prefix}"`);
+  return key.startsWith(prefix + recordMark);
 }
 
 /** Returns true for a write that may be sent as a difference. */
 export function isLargeRecord({ key, value }: Row): boolean {
-  return value !== undefined && value.length >= minRowBytes && key.startsWith('"');
+  return value !== undefined && value.length >= minRowBytes && key.startsWith(recordMark);
 }

@@ -2,7 +2,7 @@
  * Sends a shard's rows to a new copy while they keep changing.
  *
  * The stored rows go first, page by page in key order. The _position_ is the last key read so far.
- * A row that changes before the position is sent again. A row that changes after it is normally
+ * A changed row whose key is up to the position is sent again. One with a later key is normally
  * picked up from disk with its page. So the chunks add up to the state at the end of the transfer,
  * and the log need not keep entries for the new copy, however long that takes.
  */
@@ -82,7 +82,10 @@ export class Snapshot implements Disposable {
     this.#throttle[Symbol.dispose]();
   }
 
-  /** Returns the chunks. @param advance as for `ShardState.snapshot`. */
+  /**
+   * Returns the chunks.
+   * @param advance tells the log that they reflect the entries applied so far.
+   */
   async *chunks(advance: () => void): AsyncGenerator<Uint8Array> {
     const { stored } = this.#source;
     let after = "";
@@ -96,7 +99,8 @@ export class Snapshot implements Disposable {
       if (this.#changed.bytes < resendBytes) continue;
       yield* this.#rowChunks(this.#takeBehind(), advance);
     }
-    // All in one turn, so that these are the state as of one entry.
+    // The last changed rows and the call results are taken in one turn, so that they complete the
+    // state as of one entry.
     const receipts = this.#source.receipts();
     const rows = this.#changed.values();
     if (this.#failure !== undefined) throw this.#failure;

@@ -1,6 +1,11 @@
 /**
  * The encryption layer over a shard's stored rows (stored_rows.ts): it encrypts writes and decrypts
- * reads. Without a state key, values pass through unchanged. Keys are never encrypted.
+ * reads. Without a _state key_, the node's key for data at rest, values pass through unchanged. The
+ * keys of rows are never encrypted. To _seal_ is to encrypt.
+ *
+ * After a key rotation, rows are under several keys. So the shard's checkpoint has a _key note_
+ * that lists them all. `open` adds the current key before any row uses it, and `rewrite` removes
+ * the others.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
@@ -25,7 +30,7 @@ export interface Checkpoint {
 export class DecryptedRows {
   readonly #database: ShardDatabase;
   readonly #rows: StoredRows;
-  /** The ids of the state keys under which rows may be stored. See `database_keys.ts`. */
+  /** The ids of the state keys under which rows may be stored. */
   #keyNote: string;
 
   constructor(database: ShardDatabase, type: string, shard: number) {
@@ -43,7 +48,7 @@ export class DecryptedRows {
     const found = this.#rows.checkpoint.read();
     if (found === undefined) return undefined;
     const receipts = decode(this.#unseal(found)) as Uint8Array[];
-    const checkpoint = { sequence: found.due, receipts };
+    const checkpoint = { sequence: found.due, receipts }; // It is stored in the shape of a row.
     if (found.key_id !== "" && this.#database.opener === undefined) throw this.#keyMissing();
     this.#keyNote = noteWithKey(`${found.key_id}`, this.#database.keyId);
     if (this.#keyNote !== found.key_id) await this.write([], checkpoint, false);

@@ -97,7 +97,7 @@ export class StoredRows {
     return this.tree.scanBackward(range);
   }
 
-  /** As `LsmTree.earliest`. */
+  /** Returns the rows whose timers or expiry are due first. */
   earliest(limit: number): readonly DueRow[] {
     return this.tree.version.earliest(limit);
   }
@@ -160,7 +160,9 @@ export class StoredRows {
     return this.#merging ??= this.#mergeWhileDue().finally(() => this.#merging = undefined);
   }
 
-  /** As {@linkcode StoredTree.mergeIfSparse}. */
+  /**
+   * Merges the partition, or key range, of a key if little of it is live. Returns true if it has.
+   */
   async mergeIfSparse(key: string): Promise<boolean> {
     using _permit = await blockStoreOf(this.#database).merges.acquire();
     return await this.#turns.take(async () => {
@@ -189,7 +191,8 @@ export class StoredRows {
   }
 
   /**
-   * Adds no callback to a running merge: under steady load that never ends, so they would pile up.
+   * Starts the due merges, unless they run already. Under steady load that run never ends, so a
+   * `catch` on its promise for each write would pile up.
    */
   #mergeSoon(): void {
     // A failure is reported by the write that finds too many SSTables, and by the shrinker.
