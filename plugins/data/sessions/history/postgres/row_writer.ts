@@ -50,8 +50,11 @@ export class RowWriter {
       await this.write(changes.slice(half));
       return;
     }
-    const isStored = refusal === undefined || await this.#displace(changes[0], refusal);
-    if (!isStored) return await this.#setAside(changes[0], refusal);
+    if (refusal !== undefined) {
+      const [change] = changes;
+      const isStored = await this.#displaceRefused(change, refusal);
+      if (!isStored) return await this.#setAside(change, refusal);
+    }
     for (const { key } of changes) this.#refused.delete(key);
   }
 
@@ -62,7 +65,9 @@ export class RowWriter {
       this.#refused.add(change.key);
     } catch (error) {
       const isFull = codeOf(error) === "too_large";
-      if (!isFull || !await this.#displaceUnlisted(change, refusal)) throw error;
+      if (!isFull) throw error;
+      const isStored = await this.#displaceUnlisted(change, refusal);
+      if (!isStored) throw error;
       this.#refused.delete(change.key);
     }
   }
@@ -75,6 +80,7 @@ export class RowWriter {
     const { listing, handled } = this.#context;
     if (!conflictCodes.includes(code) || handled().isListed) return false;
     if (await this.#isReferenced()) return false;
+    // A key that was set aside without a refusal keeps its old row, which no listing has renewed.
     const kept = handled().setAside.filter((it) => !this.#refused.has(it));
     const values = [listing, jsonbText(kept.map(keyText))];
     const refusal = await attempt(this.#connection, async () => {
@@ -109,7 +115,7 @@ export class RowWriter {
    * those. Their own retries bring them back. Without this, two sessions that have swapped a unique
    * value would wait for each other for ever. Returns true if it has stored the row.
    */
-  async #displace(change: Change, { code }: Refusal): Promise<boolean> {
+  async #displaceRefused(change: Change, { code }: Refusal): Promise<boolean> {
     if (!conflictCodes.includes(code) || !this.#refused.has(change.key)) return false;
     const others = [...this.#refused].filter((it) => it !== change.key).map(keyText);
     if (others.length === 0 || await this.#isReferenced()) return false;
@@ -121,7 +127,8 @@ export class RowWriter {
 
   /**
    * Finds by bisection the candidates that a row conflicts with. The row must be known to fit once
-   * all of `candidates` and `removed` are deleted.
+   * all of `candidates` and `removed` are deleted. Each half is searched with the other half's
+   * possible conflicts deleted, since the row may conflict with several rows.
    */
   async #holdersAmong(
     candidates: readonly string[],

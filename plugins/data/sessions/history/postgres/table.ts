@@ -20,7 +20,7 @@ import {
   type SessionChange,
 } from "../../../../../core/mod.ts";
 import { columnsOf, type Connection, type Pool } from "../../../shared/postgres/connections.ts";
-import { withBlame } from "./refusals.ts";
+import { asOutage, mayBeFaultOfRow } from "./refusals.ts";
 import { RowWriter } from "./row_writer.ts";
 import { Sweep } from "./sweep.ts";
 
@@ -114,8 +114,8 @@ export class MirrorTable {
         else latest.set(key, change);
         positions[shard] = Math.max(position, positions[shard] ?? 0);
       }
-      // This batch is a repeat, so the feed has forgotten the keys that its first attempt set
-      // aside.
+      // A batch is repeated if it was committed here, but the feed did not store its progress. The
+      // feed has then forgotten the keys that were refused, and would never retry them.
       for (const key of repeated.intersection(refused).difference(latest)) {
         context.setAside(key, "PostgreSQL has refused its row");
       }
@@ -124,7 +124,7 @@ export class MirrorTable {
       progress.refused = [...refused];
       progress.hasRows = writer.hasStored || await this.#hasRows(connection);
     }).catch((error) => {
-      throw withBlame(error);
+      throw mayBeFaultOfRow(error) ? error : asOutage(error);
     });
   }
 
@@ -181,7 +181,7 @@ export class MirrorTable {
       if (!this.#isCreated) await this.#create(connection);
       this.#isCreated = false; // A failure may mean that a table is gone.
       const progress = await this.#lockProgress(connection, context, cluster);
-      if (progress === undefined) return context.restart();
+      if (progress === "lacksChanges") return context.restart();
       await work(connection, progress);
       await connection.query(`UPDATE ${this.#mirrors} SET progress = $2 WHERE name = $1`, [
         this.#name,
@@ -210,12 +210,12 @@ export class MirrorTable {
     );
   }
 
-  /** Returns the progress for this write, or undefined if the table lacks earlier changes. */
+  /** Locks and returns the progress for this write, unless the table needs a new listing. */
   async #lockProgress(
     connection: Connection,
     context: FollowContext,
     cluster: string,
-  ): Promise<Progress | undefined> {
+  ): Promise<Progress | "lacksChanges"> {
     const { epoch, listing, isFromStart } = context;
     const [text, file, firstRow] = columnsOf(
       await connection.query(
@@ -224,17 +224,21 @@ export class MirrorTable {
         [this.#name, this.#table],
       ),
     );
-    if (text === undefined) return undefined;
+    if (text === undefined) return "lacksChanges";
     const stored: Progress | null = JSON.parse(text);
     if (stored !== null) this.#checkOwner(stored, cluster, epoch);
     const empty = { positions: {}, counts: {}, isListed: false, hasRows: false };
     const isContinued = stored?.listing === listing;
-    if (!isContinued && !isFromStart) return undefined;
+    // The feed is in the middle of a listing whose start this table has not seen.
+    if (!isContinued && !isFromStart) return "lacksChanges";
     const progress: Progress = isContinued
       ? { ...stored, cluster, epoch }
       : { ...empty, type: this.#type, cluster, epoch, listing, file };
-    const wasEmptied = progress.file !== file || (progress.hasRows && firstRow !== "1");
-    return wasEmptied || isBehind(progress, context) ? undefined : progress;
+    const wasTruncated = progress.file !== file;
+    const wereRowsDeleted = progress.hasRows && firstRow !== "1";
+    return wasTruncated || wereRowsDeleted || isBehind(progress, context)
+      ? "lacksChanges"
+      : progress;
   }
 
   /** @throws `conflict` if the table is another writer's. */
