@@ -7,7 +7,15 @@
  */
 import { MycnetError, textOf } from "../../../../core/mod.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
-import type { ConvertedState, ConvertInput, KeyedState, SessionShards } from "./states.ts";
+import {
+  type ConvertedState,
+  type ConvertInput,
+  encodedStateOf,
+  type KeyedState,
+  keyedStateOf,
+  type SessionShards,
+  stateVersionOf,
+} from "./states.ts";
 
 /** A batch ends with the state that reaches either limit. */
 const batchStates = 256;
@@ -42,7 +50,7 @@ export async function inVersion(
 ): Promise<readonly ListedSession[]> {
   // By stored state, since a history has several for one key.
   const converted = new Map<Uint8Array | undefined, Uint8Array>();
-  for (const states of batchesOf(sessions, stateVersion)) {
+  for (const states of batchesOfOlder(sessions, stateVersion)) {
     const results = await convertStates(hosts, { stateVersion, states });
     for (const [at, { key, state }] of states.entries()) {
       const result = results[at];
@@ -53,18 +61,22 @@ export async function inVersion(
   }
   if (converted.size === 0) return sessions;
   return sessions.map((session) => {
-    const [key, bytes, changedAt, timers, , stored] = session;
-    const state = converted.get(stored);
+    const [key, bytes, changedAt, timers] = session;
+    const state = converted.get(encodedStateOf(session));
     return state === undefined ? session : [key, bytes, changedAt, timers, stateVersion, state];
   });
 }
 
-function* batchesOf(sessions: readonly ListedSession[], below: number): Generator<KeyedState[]> {
+function* batchesOfOlder(
+  sessions: readonly ListedSession[],
+  wantedVersion: number,
+): Generator<KeyedState[]> {
   let batch: KeyedState[] = [];
   let bytes = 0;
-  for (const [key, , , , stateVersion, state] of sessions) {
-    if (state === undefined || stateVersion >= below) continue;
-    batch.push({ key, stateVersion, state });
+  for (const session of sessions) {
+    const state = encodedStateOf(session);
+    if (state === undefined || stateVersionOf(session) >= wantedVersion) continue;
+    batch.push(keyedStateOf(session));
     bytes += state.length;
     if (batch.length < batchStates && bytes < batchBytes) continue;
     yield batch;

@@ -1,5 +1,6 @@
 /** Encoded states, and the request that converts them to another version of the code. */
 import { sameBytes } from "@mycnet/protocols/bytes";
+import type { ListedSession } from "../../shards/requests/requests.ts";
 import type { HostAsker, TypeShards } from "../../shards/requests/type_shards.ts";
 
 /** An encoded state with the version of its layout. */
@@ -50,6 +51,24 @@ export interface ConversionRequests {
 
 /** The shards of a session type. */
 export type SessionShards = TypeShards & HostAsker<ConversionRequests>;
+
+/** Returns the encoded state of a listed session, unless it was listed without states. */
+export function encodedStateOf(session: ListedSession): Uint8Array | undefined {
+  const [_key, _bytes, _changedAt, _timers, _stateVersion, state] = session;
+  return state;
+}
+
+/** Returns the `stateVersion` of a listed session. */
+export function stateVersionOf(session: ListedSession): number {
+  const [_key, _bytes, _changedAt, _timers, stateVersion] = session;
+  return stateVersion;
+}
+
+/** Returns the state of a session that was listed with it. */
+export function keyedStateOf(session: ListedSession): KeyedState {
+  const [key, _bytes, _changedAt, _timers, stateVersion, state] = session;
+  return { key, stateVersion, state: state! };
+}
 
 /** True if two states are stored alike, or both absent. */
 export function isSameState(a: VersionedState | undefined, b: VersionedState | undefined): boolean {

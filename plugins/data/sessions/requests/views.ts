@@ -10,6 +10,7 @@ import {
 import { groupOf } from "../../../shared/shards/placement.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import type { TypeShards } from "../../shards/requests/type_shards.ts";
+import { encodedStateOf } from "./states.ts";
 import { type ListQuery, listSessions } from "./listing.ts";
 
 /** A page ends with the session that takes its states beyond this size, in bytes. */
@@ -28,8 +29,7 @@ export async function pageOf(
       if (sessions.length >= limit || size >= pageBytes) {
         return { sessions, next: sessions.at(-1)!.key };
       }
-      const [, , , , , state] = session;
-      size += state?.length ?? 0;
+      size += encodedStateOf(session)?.length ?? 0;
       sessions.push(listedJson(session, true));
     }
   }
@@ -59,7 +59,7 @@ export async function detailsOf(shards: TypeShards, key: string): Promise<Sessio
   const image = await shards.ask(shard, "get", { key });
   if (image === null) throw noSession(shards, key);
   const { type } = shards;
-  const [, , state] = image;
+  const [_key, _stateVersion, state] = image;
   return { type, ...sessionJson(image), bytes: state.length, shard, owner: shards.ownerOf(shard) };
 }
 

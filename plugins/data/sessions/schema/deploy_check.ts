@@ -4,11 +4,14 @@
  * No `migrate` runs for such a change, so handlers would get states that their schema refuses. The
  * check stops the deploy at the first mismatch, by reporting it in health.
  *
- * 1. Each host that starts with the changed schema checks a sample from every shard. A rolling
- *    restart waits for that.
- * 2. The first host of the deploy then checks all other states.
- * 3. So does the last host, because the older code has stored states until then. It then records
- *    the schema as accepted (history.ts), and no host checks it again.
+ * 1. Each host that starts with the changed schema checks a sample: the first page of every shard.
+ *    A rolling restart waits for that.
+ * 2. The first host of the deploy then checks all other states. So does any host once a mismatch is
+ *    known, so that its health stays degraded until every state has been corrected.
+ * 3. The last host checks all states too, because the older code has stored states until then. It
+ *    then records the schema as accepted, and no host checks it again.
+ * 4. The last old host may stop instead of restarting. So the other hosts keep watching, and once
+ *    no old host runs, the one with the lowest id does step 3.
  */
 import {
   type Coordination,
@@ -24,14 +27,14 @@ import {
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import { SchemaMismatch } from "../handlers/state_parsing.ts";
+import { type KeyedState, keyedStateOf } from "../requests/states.ts";
 import { fillDefaults } from "../../../shared/records/state_defaults.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import type { OpenShards, TypeShards } from "../../shards/requests/type_shards.ts";
-import { acceptSchema, isSameSchema, readHistory } from "./history.ts";
-import { runningSchemas, schemaOf } from "./host_schemas.ts";
+import { acceptSchema, isSameSchema, readHistory, type SchemaId } from "./history.ts";
+import { type HostSchema, runningSchemas, schemaOf } from "./host_schemas.ts";
 import { describeMismatch, invalidPaths, upToDateState } from "./validation.ts";
 
-/** The first page of each shard is the sample. */
 const pageQuery = {
   prefix: "",
   limit: 256,
@@ -70,8 +73,18 @@ export interface DeployCheckDependencies {
 interface Mismatch {
   readonly key: string;
   readonly problem: string;
-  /** See `SessionType.mismatchedFields`. */
+  /** The top-level fields that do not match. */
   readonly fields: readonly string[];
+}
+
+/** How far the deploy had got when a check began. */
+interface Rollout {
+  /** No other running host has this schema. */
+  readonly isFirstHost: boolean;
+  /** Every other running host has this schema, so no old code stores states any more. */
+  readonly isLastHost: boolean;
+  /** Another host with this schema has found a mismatch. */
+  readonly hasMismatch: boolean;
 }
 
 /** The check of one hosted type. It runs until it has passed or is disposed of. */
@@ -83,8 +96,11 @@ export class DeployCheck implements Disposable {
   readonly #cursors = new Map<number, string>();
   /** For each shard, the mismatch in the page after its cursor. */
   readonly #mismatches = new Map<number, Mismatch>();
-  /** True from the first mismatch until all states have passed. */
-  #hasFailed = false;
+  /**
+   * Which host has found a mismatch, if any has. That blocks the deploy until all states have
+   * passed, even after the session is corrected, since others are likely to have the same fault.
+   */
+  #mismatchFoundBy: "nobody" | "thisHost" | "anotherHost" = "nobody";
   /** A rolling restart waits for the sample until this time. */
   #holdsUntilMs: number;
 
@@ -102,7 +118,7 @@ export class DeployCheck implements Disposable {
   /** What a rolling restart has to wait for. */
   get holding(): Holding | undefined {
     const { name, host } = this.#type;
-    if (this.#hasFailed || host.now() >= this.#holdsUntilMs) return undefined;
+    if (this.#blocksDeploy || host.now() >= this.#holdsUntilMs) return undefined;
     return {
       name: `the schema check of "${name}"`,
       waitingFor: `to check the stored states of "${name}"`,
@@ -116,7 +132,7 @@ export class DeployCheck implements Disposable {
 
   /** Why the deploy must not go on. */
   get problem(): string | undefined {
-    if (!this.#hasFailed) return undefined;
+    if (!this.#blocksDeploy) return undefined;
     const change = `the state schema of "${this.#type.name}" has changed without its stateVersion`;
     const [mismatch] = this.#mismatches.values();
     if (mismatch === undefined) return `${change}, and the remaining states are being checked`;
@@ -129,31 +145,41 @@ export class DeployCheck implements Disposable {
     this.#stopped.abort();
   }
 
-  async #run(): Promise<void> {
-    const { name } = this.#type;
-    const { signal } = this.#stopped;
-    await this.#untilPlaced();
-    const own = schemaOf(this.#type);
-    const { schemas } = await this.#retry(() => readHistory(this.#engine, name, signal));
-    if (schemas.some((it) => isSameSchema(it, own))) return;
-    // The first schema of a `stateVersion` is accepted without a check.
-    const isChanged = schemas.some((it) => it.stateVersion === own.stateVersion);
-    while (isChanged) {
-      const isLast = await this.#checkAllStates();
-      if (isLast) break;
-      const mustCheckAgain = await this.#untilLast();
-      if (!mustCheckAgain) return;
-    }
-    this.#endHolding();
-    await this.#retry(() => acceptSchema(this.#engine, name, own, signal));
+  get #blocksDeploy(): boolean {
+    return this.#mismatchFoundBy !== "nobody";
   }
 
-  /**
-   * Waits until no host has another schema, because the last old host may stop instead of
-   * restarting. Then it returns true on the host with the lowest id, which checks again. It returns
-   * false once another host has accepted the schema.
-   */
-  async #untilLast(): Promise<boolean> {
+  async #run(): Promise<void> {
+    await this.#untilPlaced();
+    const own = schemaOf(this.#type);
+    const { schemas: accepted } = await this.#readAccepted();
+    if (accepted.some((it) => isSameSchema(it, own))) return;
+    // The first schema of a `stateVersion` needs no check: `migrate` converts the older states.
+    const isNewVersion = accepted.every((it) => it.stateVersion !== own.stateVersion);
+    if (isNewVersion) return await this.#accept();
+
+    let rollout = await this.#checkStatesAcrossReshards();
+    while (!rollout.isLastHost) {
+      const outcome = await this.#watchRollout();
+      if (outcome === "acceptedByAnotherHost") return;
+      rollout = await this.#checkStatesAcrossReshards();
+    }
+    await this.#accept();
+  }
+
+  #readAccepted(): Promise<{ schemas: SchemaId[] }> {
+    return this.#retry(() => readHistory(this.#engine, this.#type.name, this.#stopped.signal));
+  }
+
+  #accept(): Promise<void> {
+    const { name } = this.#type;
+    const { signal } = this.#stopped;
+    this.#endHolding();
+    return this.#retry(() => acceptSchema(this.#engine, name, schemaOf(this.#type), signal));
+  }
+
+  /** Step 4: waits until the last check has been done by another host, or falls to this one. */
+  async #watchRollout(): Promise<"acceptedByAnotherHost" | "lastCheckIsDue"> {
     const { log, openShards, self } = this.#node;
     const { host, name } = this.#type;
     const { signal } = this.#stopped;
@@ -161,58 +187,61 @@ export class DeployCheck implements Disposable {
     const shards = await this.#retry(() => openShards(name, { signal }));
     while (true) {
       await host.sleep(othersMs, signal);
-      const { schemas } = await this.#retry(() => readHistory(this.#engine, name, signal));
-      if (schemas.some((it) => isSameSchema(it, own))) return false;
+      const { schemas: accepted } = await this.#readAccepted();
+      if (accepted.some((it) => isSameSchema(it, own))) return "acceptedByAnotherHost";
       const hosts = await this.#retry(() => runningSchemas(log, shards, absentCodes));
-      if (hosts.every((it) => isSameSchema(it, own) && it.node >= self().id)) return true;
+      const isDeployed = hosts.every((it) => isSameSchema(it, own));
+      const hasLowestId = hosts.every((it) => it.node >= self().id);
+      if (isDeployed && hasLowestId) return "lastCheckIsDue";
     }
   }
 
-  /** Like `#checkStates`, which it starts again if the type is resharded. */
-  async #checkAllStates(): Promise<boolean> {
+  /** Runs `#checkStates`, and starts it again if a resharding replaces the shards. */
+  async #checkStatesAcrossReshards(): Promise<Rollout> {
     try {
       return await this.#checkStates();
     } catch (error) {
       if (statedReason(error) !== "resharded") throw error;
       this.#cursors.clear();
       this.#mismatches.clear();
-      return await this.#checkAllStates();
+      return await this.#checkStatesAcrossReshards();
     }
   }
 
-  /** Resolves when the states match. Returns true if no running host has another schema. */
-  async #checkStates(): Promise<boolean> {
+  /** Steps 1 to 3: resolves when the states that this host has to check all match. */
+  async #checkStates(): Promise<Rollout> {
     const { log, openShards, self } = this.#node;
     const { signal } = this.#stopped;
     const shards = await this.#retry(() => openShards(this.#type.name, { signal }));
     const hosts = await this.#retry(() => runningSchemas(log, shards, absentCodes));
-    const others = hosts.filter((it) => it.node !== self().id);
-    const deployed = others.filter((it) => isSameSchema(it, schemaOf(this.#type)));
-    const isFirst = deployed.length === 0;
-    const isLast = deployed.length === others.length;
+    const rollout = rolloutOf(schemaOf(this.#type), hosts.filter((it) => it.node !== self().id));
     // A rolling restart watches only its current node, so this node repeats the others' findings.
-    this.#hasFailed = deployed.some((it) => it.hasMismatch);
+    this.#mismatchFoundBy = rollout.hasMismatch ? "anotherHost" : "nobody";
     await forEachConcurrently(shards.all, concurrentSamples, (shard) => {
       this.#cursors.set(shard, "");
       return this.#checkPage(shards, shard);
     });
     this.#endHolding();
-    if (isFirst || isLast || this.#hasFailed) await this.#checkRest(shards);
-    this.#hasFailed = false;
+    const mustCheckAll = rollout.isFirstHost || rollout.isLastHost || this.#blocksDeploy;
+    if (mustCheckAll) await this.#checkRest(shards);
+    this.#mismatchFoundBy = "nobody";
     this.#type.mismatchedFields.clear();
-    return isLast;
+    return rollout;
   }
 
   /** Checks the pages after the sample. At a mismatch, it waits until that has been corrected. */
   async #checkRest(shards: TypeShards): Promise<void> {
     while (this.#cursors.size > 0) {
-      const [shard] = (this.#mismatches.size > 0 ? this.#mismatches : this.#cursors).keys();
+      const [shardWithMismatch] = this.#mismatches.keys();
+      const [unfinishedShard] = this.#cursors.keys();
+      const shard = shardWithMismatch ?? unfinishedShard;
       await this.#checkPage(shards, shard);
       const waitMs = this.#mismatches.has(shard) ? recheckMs : pauseMs;
       await this.#type.host.sleep(waitMs, this.#stopped.signal);
     }
   }
 
+  /** Checks a shard's next page. Its cursor moves on only if the whole page matches. */
   async #checkPage(shards: TypeShards, shard: number): Promise<void> {
     const query = { ...pageQuery, after: this.#cursors.get(shard)! };
     const { sessions, next } = await this.#retry(() => shards.ask(shard, "list", query));
@@ -224,7 +253,7 @@ export class DeployCheck implements Disposable {
         this.#type.host.log.error("A session's state does not match its changed schema", fields);
       }
       this.#mismatches.set(shard, mismatch);
-      this.#hasFailed = true;
+      this.#mismatchFoundBy = "thisHost";
       for (const field of mismatch.fields) this.#type.mismatchedFields.add(field);
       return;
     }
@@ -268,26 +297,52 @@ export class DeployCheck implements Disposable {
   }
 }
 
+function rolloutOf(own: SchemaId, otherHosts: readonly HostSchema[]): Rollout {
+  const deployed = otherHosts.filter((it) => isSameSchema(it, own));
+  return {
+    isFirstHost: deployed.length === 0,
+    isLastHost: deployed.length === otherHosts.length,
+    hasMismatch: deployed.some((it) => it.hasMismatch),
+  };
+}
+
+/** It skips the states of a newer `stateVersion`, which say nothing about this schema. */
 async function firstMismatch(
   type: SessionType,
   sessions: readonly ListedSession[],
 ): Promise<Mismatch | undefined> {
-  const schema = type.definition.session.state;
-  for (const [key, , , , stateVersion, bytes] of sessions) {
-    if (stateVersion < type.stateVersion) {
-      const stored = { key, stateVersion, state: bytes! };
-      const outcome = await upToDateState(type, stored).catch((error) => error);
-      // Other errors come from `migrate`, and may quote a stored value, which health must not show.
-      if (outcome instanceof SchemaMismatch) return { key, problem: outcome.message, fields: [] };
-    }
-    // A state of another version, or one that cannot be decoded, says nothing about this schema.
-    const state = stateVersion === type.stateVersion ? tryDecode(bytes!) : undefined;
-    if (state === undefined) continue;
-    fillDefaults(schema, state);
-    const paths = await invalidPaths(schema, state);
-    if (paths.length === 0) continue;
-    const fields = paths.map(([field = ""]) => String(field));
-    return { key, problem: describeMismatch(schema, state, paths[0]), fields };
+  for (const stored of sessions.map(keyedStateOf)) {
+    if (stored.stateVersion > type.stateVersion) continue;
+    const mismatch = stored.stateVersion < type.stateVersion
+      ? await mismatchAfterMigration(type, stored)
+      : await mismatchAsStored(type, stored);
+    if (mismatch !== undefined) return mismatch;
   }
   return undefined;
+}
+
+/** Checks what `migrate` makes of a state of an older `stateVersion`. */
+async function mismatchAfterMigration(
+  type: SessionType,
+  stored: KeyedState,
+): Promise<Mismatch | undefined> {
+  const outcome = await upToDateState(type, stored).catch((error) => error);
+  // Other errors come from `migrate`, and may quote a stored value, which health must not show.
+  if (!(outcome instanceof SchemaMismatch)) return undefined;
+  return { key: stored.key, problem: outcome.message, fields: [] };
+}
+
+/** Checks a state of this `stateVersion`. One that cannot be decoded is not the schema's fault. */
+async function mismatchAsStored(
+  type: SessionType,
+  stored: KeyedState,
+): Promise<Mismatch | undefined> {
+  const schema = type.definition.session.state;
+  const state = tryDecode(stored.state);
+  if (state === undefined) return undefined;
+  fillDefaults(schema, state);
+  const paths = await invalidPaths(schema, state);
+  if (paths.length === 0) return undefined;
+  const fields = paths.map(([field = ""]) => String(field));
+  return { key: stored.key, problem: describeMismatch(schema, state, paths[0]), fields };
 }
