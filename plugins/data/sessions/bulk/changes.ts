@@ -6,6 +6,7 @@ import { forEachConcurrently, textOf } from "../../../../core/mod.ts";
 import { listedState } from "../requests/listing.ts";
 import { concurrentShards } from "../../shards/requests/client.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
+import { encodedStateOf, stateVersionOf, type VersionedState } from "../requests/states.ts";
 import type { BulkShards } from "./requests.ts";
 import type { BulkTally } from "./tally.ts";
 import { type DecodeStates, deletedVersion, isSelected, type Selection } from "./selection.ts";
@@ -56,19 +57,27 @@ async function planWrites(
 ): Promise<PlannedWrite[]> {
   const stateReaders = await change.decode(sessions);
   const writes: PlannedWrite[] = [];
-  for (const [at, [key, , , , stateVersion, stored]] of sessions.entries()) {
+  for (const [at, session] of sessions.entries()) {
+    const [key] = session;
     try {
       const state = stateReaders[at]();
       if (isRetry && !isSelected(change.selection, key, state)) continue;
       const write = await change.plan(key, state);
       if (write === undefined) change.tally.add(key, "unchanged");
-      else if (stateVersion === deletedVersion) writes.push({ ...write, expected: null });
-      else writes.push({ ...write, expected: stored && { stateVersion, state: stored } });
+      else writes.push({ ...write, expected: expectationOf(session) });
     } catch (error) {
       change.tally.add(key, { reason: textOf(error) });
     }
   }
   return writes;
+}
+
+/** Returns what a write must find: no session (null), the listed state, or anything (undefined). */
+function expectationOf(session: ListedSession): VersionedState | null | undefined {
+  const stateVersion = stateVersionOf(session);
+  if (stateVersion === deletedVersion) return null;
+  const state = encodedStateOf(session);
+  return state && { stateVersion, state };
 }
 
 /** Returns those of the sessions that still exist. */
@@ -77,7 +86,7 @@ async function readAgain(shards: BulkShards, keys: readonly string[]): Promise<L
   await forEachConcurrently(keys, concurrentShards, async (key) => {
     const image = await shards.ask(shards.shardOf(key), "get", { key });
     if (image === null) return;
-    const [, stateVersion, state] = image;
+    const [_key, stateVersion, state] = image;
     sessions.push(listedState(key, stateVersion, state));
   });
   return sessions;

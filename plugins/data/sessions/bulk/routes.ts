@@ -13,7 +13,7 @@ import {
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { readChecked } from "../../../shared/http/body.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
-import type { SessionShards } from "../requests/states.ts";
+import { encodedStateOf, keyedStateOf, type SessionShards } from "../requests/states.ts";
 import { concurrentShards } from "../../shards/requests/client.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import { type BulkChange, changePage } from "./changes.ts";
@@ -157,7 +157,7 @@ async function exportSome(
   const mark = hasTransforms ? { stored: true } : undefined;
   for await (const { sessions, next } of selectedPages(shards, { prefix }, "stored", after)) {
     for (const line of await linesOf(shards, sessions)) lines.push({ ...line, ...mark });
-    for (const [, size] of sessions) bytes += size;
+    for (const [_key, size] of sessions) bytes += size;
     if (lines.length >= exportLines || bytes >= exportBytes) return { lines, next };
   }
   return { lines };
@@ -166,17 +166,19 @@ async function exportSome(
 /** A listing lacks the inputs of timers, so a session that has any is read again. */
 async function linesOf(shards: BulkShards, sessions: readonly ListedSession[]): Promise<object[]> {
   const lines = new Map<string, object>();
-  for (const [key, , , , stateVersion, state] of sessions) {
-    lines.set(key, lineOf(key, { stateVersion, state: state! }, []));
-  }
-  const withTimers = sessions.filter(([, , , timers]) => timers.length > 0);
+  for (const it of sessions.map(keyedStateOf)) lines.set(it.key, lineOf(it.key, it, []));
+  const withTimers = sessions.filter(([_key, _bytes, _changedAt, timers]) => timers.length > 0);
   await forEachConcurrently(withTimers, concurrentShards, async ([key]) => {
     const image = await shards.ask(shards.shardOf(key), "get", { key });
     if (image === null) return void lines.delete(key);
-    const [, stateVersion, state, , , timers = []] = image;
+    const [_key, stateVersion, state, _changedAt, _usedAt, timers = []] = image;
     lines.set(key, lineOf(key, { stateVersion, state }, timers.map(timerFromTuple)));
   });
   return [...lines.values()];
+}
+
+function changedAtOf([_key, _bytes, changedAt]: ListedSession): number {
+  return changedAt;
 }
 
 async function deleteSome(
@@ -197,15 +199,18 @@ async function deleteSome(
       shardMs,
     ),
     decode: (sessions) =>
-      Promise.resolve(sessions.map(([, , , , , state]) => () => state && decodeState(state))),
+      Promise.resolve(
+        sessions.map(encodedStateOf).map((state) => () => state && decodeState(state)),
+      ),
     plan: (key) => ({ key }),
   };
   const untilMs = host.now() + stepMs;
-  const pages = pagesToDelete({ ...change, shards }, change.selection, eraseHistory, query.after);
+  const pages = pagesToDelete(change, selection, eraseHistory, query.after);
   let lastChange = 0;
   for await (const { sessions, next } of pages) {
-    for (const [, , changedAt] of sessions) lastChange = Math.max(lastChange, changedAt);
-    await changePage(change, sessions.filter(([, , changedAt]) => changedAt <= confirmed));
+    for (const it of sessions) lastChange = Math.max(lastChange, changedAtOf(it));
+    // A session that has changed since the operator's dry run was not confirmed, and stays.
+    await changePage(change, sessions.filter((it) => changedAtOf(it) <= confirmed));
     if (host.now() >= untilMs) return { ...change.tally.report(id), lastChange, next };
   }
   return { ...change.tally.report(id), lastChange };

@@ -9,6 +9,7 @@ import type { BulkShards } from "./requests.ts";
 
 /** The state version with which a page lists a deleted session. */
 export const deletedVersion = 0;
+const eraseCursorPattern = /^(?<shard>live|\d+)\/(?<key>.*)$/s;
 
 /**
  * Returns one function per session, which returns its state, or throws if it cannot be converted.
@@ -64,19 +65,15 @@ export async function* pagesToDelete(
   if (!eraseHistory) {
     return yield* selectedPages(shards, selection, "none", start);
   }
-  const cursor = /^(live|\d+)\/(.*)$/s.exec(start || "live/");
-  const [, phase, lastKey] = cursor ?? [];
-  // The cursor after the last page names the shard after the last.
-  if (cursor === null || Number(phase) > shards.all.length) {
-    throw new MycnetError("invalid_argument", "after: expected the `next` of an earlier answer");
-  }
-  if (phase === "live") {
-    for await (const { sessions, next } of selectedPages(shards, selection, "none", lastKey)) {
+  const cursor = parseEraseCursor(start || "live/", shards.all.length);
+  if (cursor.shard === "live") {
+    for await (const { sessions, next } of selectedPages(shards, selection, "none", cursor.key)) {
       yield { sessions, next: next === undefined ? "0/" : `live/${next}` };
     }
   }
-  for (const shard of shards.all.slice(phase === "live" ? 0 : Number(phase))) {
-    const first = phase === String(shard) ? lastKey : "";
+  const firstShard = cursor.shard === "live" ? 0 : Number(cursor.shard);
+  for (const shard of shards.all.slice(firstShard)) {
+    const first = cursor.shard === String(shard) ? cursor.key : "";
     const pages = eachPage((it) =>
       shards.ask(shard, "deletedKeys", { prefix, after: it || first })
     );
@@ -88,6 +85,16 @@ export async function* pagesToDelete(
       };
     }
   }
+}
+
+/** @throws `invalid_argument`. */
+function parseEraseCursor(text: string, shardCount: number): { shard: string; key: string } {
+  const { shard, key } = eraseCursorPattern.exec(text)?.groups ?? {};
+  // The cursor after the last page names the shard after the last.
+  if (shard === undefined || Number(shard) > shardCount) {
+    throw new MycnetError("invalid_argument", "after: expected the `next` of an earlier answer");
+  }
+  return { shard, key };
 }
 
 /** Returns the keys of the deleted sessions whose last state was in the selection. */

@@ -7,7 +7,11 @@
  *
  * - A pipelined call is sent before the caller's previous call has been answered. It may run ahead
  *   only if that call has a receipt, so even a pipelined call that changes nothing stores one.
- * - A permit is a gateway's authorization of a call for one state of the session. See permits.ts.
+ * - A permit is a gateway's authorization of a call for one state of the session. If the state has
+ *   changed since, the permit is renewed before the handler runs.
+ * - Claims reserve a new state's unique values, from the handler's end until the append.
+ * - The `term` is this node's time as the shard's primary. `term.answer(null)` waits until all that
+ *   was appended is committed, and `term.isChanging(key)` is true while a change of the key is not.
  */
 import { createHash } from "node:crypto";
 import { sameBytes } from "@mycnet/protocols/bytes";
@@ -101,17 +105,24 @@ export class Calls {
 
   /** Runs a call when its turn comes, and answers once its outcome is committed. */
   call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
+    const turn = this.#term.locks.acquire(context.sessionCall.key);
+    const canStartNow = turn === undefined && this.#isReady(method, context.sessionCall);
+    if (canStartNow) return this.#runAndRelease(method, input, context);
+    return this.#runLater(turn, method, input, context);
+  }
+
+  /** True if a call that has its key's lock needs none of the waits of `#runLater`. */
+  #isReady(method: SessionMethod, { key, permit }: SessionCall): boolean {
     const term = this.#term;
-    const { key, permit } = context.sessionCall;
-    const turn = term.locks.acquire(key);
     // A handler that may call others must not tell them about changes that could still be lost.
-    const mustWait = (hasOutsideEffects(method) && term.isChanging(key)) ||
-      (!method.isSynchronous && term.handlers.isMoving);
-    const cannotStartNow = turn !== undefined || mustWait || term.prefetch(key) !== undefined ||
-      permit?.covers(term.recordOf(key)?.state) === false ||
-      (this.#type.expires && this.expiry.isOver(term.recordOf(key)));
-    if (cannotStartNow) return this.#runLater(turn, method, input, context);
-    return this.#runAndRelease(method, input, context);
+    if (hasOutsideEffects(method) && term.isChanging(key)) return false;
+    if (!method.isSynchronous && term.handlers.isMoving) return false;
+    const isOnDisk = term.prefetch(key) !== undefined;
+    if (isOnDisk) return false;
+    const isPermitOutdated = permit?.covers(term.recordOf(key)?.state) === false;
+    if (isPermitOutdated) return false;
+    const hasExpired = this.#type.expires && this.expiry.isOver(term.recordOf(key));
+    return !hasExpired;
   }
 
   /** Renews the outdated permit of a read, and returns the committed record that it now covers. */
@@ -150,7 +161,7 @@ export class Calls {
     return renewPermit({ host: this.#type.host, term: this.#term, key, relock }, permit!);
   }
 
-  /** See `TransactionRunner.callInTransaction`. */
+  /** Runs a call of a transaction, which holds the key. Its writes are staged until the commit. */
   async stage(
     method: SessionMethod,
     input: unknown,
@@ -166,7 +177,8 @@ export class Calls {
     }
     if (hasOutsideEffects(method) && term.isChanging(key)) await term.answer(null);
     staging.checkLive();
-    if (!method.readOnly && this.#moveEvents(key, staging)) {
+    const hasMovedEvents = !method.readOnly && this.#moveEvents(key, staging);
+    if (hasMovedEvents) {
       await term.answer(null);
       staging.checkLive();
     }
@@ -244,8 +256,9 @@ export class Calls {
     if (record === undefined && context?.sessionCall.isKeyMarked) throw markedKeyError();
     this.#credit.checkHandler(invocation);
     const chain = context?.sessionCall.chain ?? [];
-    const holdsKey = !method.readOnly || context === undefined ||
-      context.sessionCall.transaction !== undefined;
+    const isPlainCall = context !== undefined && context.sessionCall.transaction === undefined;
+    // Only a plain read runs without its key's lock. The chain lists the keys that are locked.
+    const holdsKey = !(method.readOnly && isPlainCall);
     const sessions = holdsKey ? [...chain, `${type.name}/${key}`] : chain;
     const parent = context?.ambient ?? new BackgroundCall(undefined);
     const run = new HandlerRun(type.host, call, parent, sessions);
@@ -445,6 +458,7 @@ export class Calls {
     if (earlier !== undefined) {
       this.#counters.duplicates++;
       const result = decodeOutcome(this.#type.name, earlier);
+      // The first attempt's messages may still be in the outbox, and the answer must follow them.
       const rows = this.#outbox.lastRows();
       return rows.length === 0 ? result : new AfterDelivery(result, rows);
     }
@@ -455,23 +469,24 @@ export class Calls {
     const effects = new Effects(record?.timers ?? []);
     const { lifetime } = this.expiry;
     const invocation = { key, method, input, call: context, record, effects, lifetime };
-    const keepsOutcome = context.sessionCall.isPipelined;
+    const needsReceipt = context.sessionCall.isPipelined;
     let outcome: Eventual<Outcome>;
     try {
       outcome = this.run(invocation, context);
     } catch (error) {
-      if (keepsOutcome) this.#storeReceipt(encodeError(this.#type.name, error), context);
+      if (needsReceipt) this.#storeReceipt(encodeError(this.#type.name, error), context);
       throw error;
     }
     if (!(outcome instanceof Promise)) {
-      return this.#complete(invocation, outcome, context, keepsOutcome);
+      return this.#complete(invocation, outcome, context, needsReceipt);
     }
-    const keepsLateOutcome = keepsOutcome && method.outsideEffects === false;
+    // The next call never runs ahead of an asynchronous handler that may have outside effects.
+    const asyncNeedsReceipt = needsReceipt && method.outsideEffects === false;
     return outcome.then(
-      (it) => this.#complete(invocation, it, context, keepsLateOutcome),
+      (it) => this.#complete(invocation, it, context, asyncNeedsReceipt),
       (error) => {
         // The error of an aborted attempt is not the call's outcome: its retry runs the handler.
-        if (keepsLateOutcome && !context.signal.aborted) {
+        if (asyncNeedsReceipt && !context.signal.aborted) {
           this.#storeReceipt(encodeError(this.#type.name, error), context);
         }
         throw error;
@@ -484,10 +499,10 @@ export class Calls {
     invocation: Invocation,
     outcome: Outcome,
     context: SessionCallContext,
-    keepsOutcome: boolean | undefined,
+    needsReceipt: boolean | undefined,
   ): unknown {
     const rows = this.store(invocation, outcome, context);
-    if (keepsOutcome && outcome.state === undefined) {
+    if (needsReceipt && outcome.state === undefined) {
       this.#storeReceipt(encodeResult(outcome.result), context);
     }
     if (invocation.effects.sent === undefined) return outcome.result;
@@ -541,6 +556,7 @@ export class Calls {
       keyed.nestedClientDigest,
       nestedClientDigest(metadata, depth),
     );
+    // Parsing may add values that differ each time, so the input as it was sent is compared first.
     const isSentAlike = sentFingerprint && sentInput &&
       sameBytes(sentFingerprint, fingerprintOf(method, sentInput));
     if (isSentAlike) return result;

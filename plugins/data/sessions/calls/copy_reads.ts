@@ -24,7 +24,11 @@ interface Found {
   readonly record: SessionRecord | undefined;
 }
 
-/** See `SessionAdmission.getAtOnce`. */
+/**
+ * The fast path of a table's `get`, which runs no handler. Returns undefined if the caller has to
+ * make an ordinary call instead, as for a record that is not in memory.
+ * @param mayWait true if it may return a promise, while this copy of the record catches up.
+ */
 export function getAtOnce(
   type: SessionType,
   reader: CopyReader,
@@ -71,7 +75,8 @@ export async function readCopy(
   const confirming = reader.confirmRow(recordRow(key));
   if (confirming === false) throw reader.decline();
   await reader.copy.prefetch(recordRow(key));
-  const found = await confirming ? findRecord(type, reader, id, key) : undefined;
+  const isCurrent = await confirming;
+  const found = isCurrent ? findRecord(type, reader, id, key) : undefined;
   if (found === undefined) throw reader.decline();
 
   const { record } = found;

@@ -2,7 +2,10 @@
  * Makes sessions' records and events agree after an operator has accepted the loss of damaged rows.
  *
  * A record says that it retains the events numbered `dropped + 1` to `last`, each in a row of its
- * own. A loss may leave a gap in those, or events without a record.
+ * own. If rows are damaged on every copy, an operator can give them up, which is to accept their
+ * loss. That may leave a gap in a session's events, or events without a record. A subscriber must
+ * not pass a gap unnoticed, so only the events after the last gap are kept: if 7 is lost of 5 to 9,
+ * the record then retains 8 and 9.
  */
 import {
   eventRow,
@@ -21,7 +24,10 @@ import { eventRows } from "../../shards/rows/row_keys.ts";
 import { recordRows } from "../../shards/rows/row_order.ts";
 import type { ShardParticipant } from "../../shards/transactions/shard_participant.ts";
 
-/** Cuts each record's events off at its last gap, and deletes the events that no record retains. */
+/**
+ * Cuts each record's events off at its last gap, and deletes the events that no record retains. It
+ * yields after each row, so that the repair can pause.
+ */
 export function* repairEvents(
   type: SessionType,
   participant: ShardParticipant,
@@ -43,10 +49,15 @@ export function* repairEvents(
     const record = rows.read(recordRow(key));
     if (record === undefined) rows.report(sessionLabel(key));
     const { dropped = 0, last = 0 } = (record && viewRecord(record).events) ?? {};
-    const sequence = Number(row.slice(row.lastIndexOf('"') + 1));
+    const sequence = sequenceOf(row);
     if (sequence <= dropped || sequence > last) rows.write(deletionOf(row));
     yield;
   }
+}
+
+/** Returns an event's number, which follows the quoted session key in the key of its row. */
+function sequenceOf(eventRowKey: string): number {
+  return Number(eventRowKey.slice(eventRowKey.lastIndexOf('"') + 1));
 }
 
 /**

@@ -52,7 +52,9 @@ export class GrowthCredit {
     const bytes = this.#addedBytes(invocation, rows, read);
     // A transaction may still abort, and then it has freed nothing.
     if (bytes < 0 && transaction !== undefined) return;
-    if (bytes > Math.max(0, account.creditBytes) && call.priority !== "critical") {
+    const exceedsCredit = bytes > Math.max(0, account.creditBytes);
+    if (exceedsCredit && call.priority !== "critical") {
+      // `checkRoom` throws during a shortage, so only a handler with outside effects gets past it.
       if (!hasOutsideEffects(method)) this.#term.growth.checkRoom();
       account.overdrawn.add(method);
     }

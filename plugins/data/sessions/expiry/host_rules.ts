@@ -3,6 +3,9 @@
  *
  * A shard may shorten its rule only when no host has a longer one (see shard_expiry.ts). A host
  * that is down may come back with a longer rule, so it is awaited until it has left for good.
+ *
+ * A survey asks all hosts. One that does not answer is awaited while it holds a copy or is expected
+ * back, and for `departureGraceMs` after that. So is one that showed another rule and then left.
  */
 import {
   codeOf,
@@ -18,7 +21,7 @@ import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { type ExpiryRule, isSameRule, longerRule, noExpiry } from "../handlers/lifetime.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 
-/** The first format in which shards record their rule. */
+/** The cluster format from which shards record their rule. Finalizing the upgrade turns it on. */
 const recordedRulesFormat = 10;
 /** For how long the shards of one node share an answer, in ms. */
 const freshMs = 1000;
@@ -66,12 +69,12 @@ export class HostRules {
   /**
    * The hosts that the latest survey has missed. It lapses unless a shard asks again by `untilMs`.
    */
-  #wait: { readonly nodes: readonly string[]; readonly untilMs: number } | undefined;
+  #lastSurvey: { readonly awaited: readonly string[]; readonly untilMs: number } | undefined;
   /**
-   * For each host that may have another rule, the last time that it showed one or was expected
-   * back.
+   * For each host that may have another rule, the start of its grace period: the last time that it
+   * showed another rule or was expected back, or else the first time that it did not answer.
    */
-  readonly #doubtedMs = new Map<string, number>();
+  readonly #graceStartMs = new Map<string, number>();
 
   constructor(type: SessionType, node: HostRulesDependencies) {
     this.#type = type;
@@ -92,11 +95,11 @@ export class HostRules {
 
   /** Names the absent hosts for which a shard of this node waits. */
   health(): HealthReport {
-    const wait = this.#wait;
-    if (wait === undefined || wait.nodes.length === 0 || this.#host.now() >= wait.untilMs) {
+    const survey = this.#lastSurvey;
+    if (survey === undefined || survey.awaited.length === 0 || this.#host.now() >= survey.untilMs) {
       return { status: "healthy" };
     }
-    const names = wait.nodes.map((it) => `"${it}"`).join(", ");
+    const names = survey.awaited.map((it) => `"${it}"`).join(", ");
     const reason = `the expiry of "${this.#type.name}" waits for ${names}, which may have a ` +
       "longer expireAfter or none; start each such host, or `mycnet remove` it if it is gone for good";
     return { status: "degraded", reason, allowsDeploy: true };
@@ -121,25 +124,27 @@ export class HostRules {
         const { expiry = noExpiry } = await shards.inspect(node);
         longest = longerRule(longest, expiry);
         answered.add(node);
-        if (isSameRule(expiry, rule)) this.#doubtedMs.delete(node);
-        else this.#doubtedMs.set(node, this.#host.now());
+        if (isSameRule(expiry, rule)) this.#graceStartMs.delete(node);
+        else this.#graceStartMs.set(node, this.#host.now());
       } catch (error) {
         if (!absentCodes.includes(codeOf(error))) throw error;
         // A host that stops or fails is soon dropped from the copies, although it will return.
         const mayReturn = holders.has(node) || await (log as SurveyedLog).expectsBack(name, node);
-        if (mayReturn || !this.#doubtedMs.has(node)) this.#doubtedMs.set(node, this.#host.now());
+        if (mayReturn || !this.#graceStartMs.has(node)) {
+          this.#graceStartMs.set(node, this.#host.now());
+        }
       }
     }));
     const nowMs = this.#host.now();
-    const awaited = [...this.#doubtedMs]
-      .filter(([node, ms]) => !answered.has(node) && nowMs - ms < departureGraceMs)
+    const awaited = [...this.#graceStartMs]
+      .filter(([node, sinceMs]) => !answered.has(node) && nowMs - sinceMs < departureGraceMs)
       .map(([node]) => node).sort();
-    this.#wait = { nodes: awaited, untilMs: nowMs + 2 * pollMs };
+    this.#lastSurvey = { awaited, untilMs: nowMs + 2 * pollMs };
     return { longest, awaited };
   }
 
-  /** Forgets the doubts after a time without surveys, in which hosts may have come and gone. */
+  /** Forgets the grace periods after a time without surveys, as hosts may have come and gone. */
   #forgetAfterPause(): void {
-    if (this.#host.now() >= (this.#wait?.untilMs ?? Infinity)) this.#doubtedMs.clear();
+    if (this.#host.now() >= (this.#lastSurvey?.untilMs ?? Infinity)) this.#graceStartMs.clear();
   }
 }

@@ -6,6 +6,10 @@
  * shorter one when all hosts declare it. A pass over the sessions then gives the old ones their due
  * times.
  *
+ * A new rule counts from the time at which it is recorded, its `since`. If 30 days become 1 day, a
+ * session that has been idle for a week gets one more day. But one with only an hour left under the
+ * `earlier` rule still ends in that hour.
+ *
  * Until the upgrade is finalized nothing is recorded, and a primary follows its own code for the
  * sessions that were used under a rule.
  */
@@ -37,6 +41,7 @@ const { after: recordsStart, before: recordsEnd } = recordRows;
 /** The value of {@linkcode ruleRow}. */
 interface RecordedRule {
   readonly rule: DatedRule;
+  /** The rule that it has replaced. */
   readonly earlier: DatedRule | undefined;
   /** The record after which the pass continues. Undefined once it has ended. */
   readonly position: string | undefined;
@@ -105,6 +110,7 @@ export class ShardExpiry implements TermPart {
     return this.#primary.type.writeUntil(key, record, this.lifetime.deletionOf(record));
   }
 
+  /** Puts a recorded rule in force, or the rule of this host's code if that is longer. */
   #adopt(recorded: RecordedRule | undefined): void {
     const { type } = this.#primary;
     this.#recorded = recorded;
@@ -122,6 +128,7 @@ export class ShardExpiry implements TermPart {
     this.#adopt(recorded);
   }
 
+  /** Brings the recorded rule in line with the hosts' code, and finishes the pass. */
   async #run(): Promise<void> {
     const { type, term } = this.#primary;
     try {
@@ -153,14 +160,16 @@ export class ShardExpiry implements TermPart {
 
   async #followHosts(): Promise<void> {
     const { type, term } = this.#primary;
-    const isTimeKnown = type.isTimeKnown();
+    // A rule is dated, so it needs a clock that agrees with others. Asking starts that comparison.
+    const wasTimeKnown = type.isTimeKnown();
     const declared = await this.#hosts.read();
     this.#isUpgradePending = declared === undefined;
     if (declared === undefined || !term.isActive) return;
-    if (isTimeKnown || type.isTimeKnown()) this.#recordDeclared(declared);
+    if (wasTimeKnown || type.isTimeKnown()) this.#recordDeclared(declared);
     else this.#task.wake(retryMs);
   }
 
+  /** Records a first rule, or a shorter one once no host declares a longer one than this host. */
   #recordDeclared({ longest, awaited }: DeclaredRules): void {
     // Even a first rule waits for all hosts: the previous primary may have declared no expiry.
     if (awaited.length > 0) return;
@@ -201,10 +210,13 @@ export class ShardExpiry implements TermPart {
     const { lifetime } = this;
     const record = decodeRecord(value);
     const end = lifetime.endOf(record);
-    if (record.usedAt !== 0 && due !== 0 && due <= Math.ceil(end)) return [];
+    // Both times are 0 in a session that was stored without a rule and has no timer.
+    const isDueInTime = record.usedAt !== 0 && due !== 0 && due <= Math.ceil(end);
+    if (isDueInTime) return [];
     // Backups and reshardings carry no rule, so the start of the new life goes into the record.
     const { since, from } = lifetime.rule;
-    const startsAgain = from === "lastCall" || end >= lifetime.endOf({ usedAt: since });
+    const endsUnderEarlierRule = end < lifetime.endOf({ usedAt: since });
+    const startsAgain = from === "lastCall" || !endsUnderEarlierRule;
     const usedAt = startsAgain ? Math.max(record.usedAt, since) : record.usedAt;
     return [this.reschedule(sessionOfRow(key)!, { ...record, usedAt })];
   }

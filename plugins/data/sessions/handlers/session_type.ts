@@ -1,9 +1,13 @@
 /**
  * Runs the handlers of a session type on drafts, and turns their changes into row writes.
  *
+ * A draft is a handler's `context`, with a decoded copy of the state. Afterwards that copy is
+ * encoded and compared with the stored bytes, so that only a real change is validated and written.
+ * A table's built-in methods, such as `put`, are its _standard_ methods.
+ *
  * Most steps return an `Eventual`: a plain value, or a promise if a handler or schema is
- * asynchronous. So a synchronous call costs no promise. It neither locks a key nor appends to the
- * log.
+ * asynchronous. So a synchronous call costs no promise. This class neither locks a key nor appends
+ * to the log.
  */
 import { hash } from "node:crypto";
 import { sameBytes } from "@mycnet/protocols/bytes";
@@ -281,7 +285,7 @@ export class SessionType implements ShardType {
 
   /**
    * Returns the writes that store an outcome. A read has none, unless it defers the expiry.
-   * @param eventFloor see `Term.lostEventFloor`.
+   * @param eventFloor new events get higher numbers, since lower ones may have been used and lost.
    */
   writesOf(
     invocation: Invocation,
@@ -326,6 +330,7 @@ export class SessionType implements ShardType {
     if (!this.expires) return 0;
     if (keepsExpiry) return record!.usedAt;
     if (this.rule.from !== "creation" || record === undefined) return time;
+    // A life that counts from creation starts again only if a table's write replaces an ended one.
     const isReplaced = method.isStandard && method.name !== "update" && this.hasExpired(invocation);
     return isReplaced ? time : record.usedAt || time;
   }
@@ -432,9 +437,14 @@ export class SessionType implements ShardType {
         before = { error };
       }
     }
-    if (before === noState) requireAssignment(draft, effects, () => noRecord(this.name, key));
-    else if (!(before instanceof Uint8Array)) forbidState(draft, before);
-    else if (invocation.record === undefined && !method.readOnly) noteAssignments(draft, effects);
+    if (before === noState) {
+      requireAssignment(draft, effects, () => noRecord(this.name, key));
+    } else if (!(before instanceof Uint8Array)) {
+      forbidState(draft, before);
+    } else if (invocation.record === undefined && !method.readOnly) {
+      // Assigning a state creates the session, even if it equals the initial state.
+      noteAssignments(draft, effects);
+    }
     const result = method.handler(input, draft);
     const later = asPromise(result);
     if (later === undefined) {
@@ -460,6 +470,7 @@ export class SessionType implements ShardType {
     effects.closed = true;
     if (stored === noState && !effects.deleted) return this.#finishEmpty(draft, result, invocation);
     const state = effects.deleted ? undefined : draft.state;
+    // With an unreadable state, only a deletion gets here: reading `draft.state` has thrown.
     const before = stored instanceof Uint8Array ? stored : record!.state;
     const timers = record?.timers;
     const hasEffects = changesMoreThanState(effects, record);
@@ -470,9 +481,8 @@ export class SessionType implements ShardType {
     if (isSame && storesDefaults && !effects.deleted) checkStateSize(before);
     if (method.readOnly && !isSame) {
       // A state of an earlier release may encode differently although nothing has changed it.
-      if (!sameBytes(encode(decodeState(before)), encodeShared(state, "state"))) {
-        throw readOnlyError(draft, "changed the state");
-      }
+      const isSameValue = sameBytes(encode(decodeState(before)), encodeShared(state, "state"));
+      if (!isSameValue) throw readOnlyError(draft, "changed the state");
       if (!hasEffects) return { result, state: undefined };
     }
     // The services layer checks the result too, but only after the change has been committed.

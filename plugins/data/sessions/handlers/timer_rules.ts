@@ -97,9 +97,8 @@ export function mustPark(timer: StoredTimer): boolean {
 
 /** Returns a repeating timer's first due time after `time`. Missed runs are skipped. */
 function nextDue({ everyMs, start }: TimerPolicy, time: number): number {
-  return Math.ceil(
-    Math.min(latestMs, start + everyMs * (Math.floor((time - start) / everyMs) + 1)),
-  );
+  const pastIntervals = Math.floor((time - start) / everyMs);
+  return Math.ceil(Math.min(latestMs, start + everyMs * (pastIntervals + 1)));
 }
 
 /** Returns the timer that remains after a successful run at `time`, if it repeats. */
@@ -109,22 +108,24 @@ export function afterSuccess(timer: StoredTimer, time: number): StoredTimer[] {
 
 /**
  * Returns the timer that retries a failed run, or nothing if it has used up its attempts.
- * @param counts false if the run could not start here, which uses up no attempt.
+ * @param usesAttempt false if the run could not start here, such as for lack of memory.
  */
 export function afterFailure(
   timer: StoredTimer,
   time: number,
   delayMs: number,
-  counts: boolean,
+  usesAttempt: boolean,
 ): StoredTimer[] {
-  const { failures, policy } = timer;
-  if (policy === undefined) return [{ ...timer, due: time + delayMs, failures: failures + 1 }];
-  const maxAttempts = policy.attempts; // 0 means no limit.
-  const failed = counts || maxAttempts === 0 ? failures + 1 : failures;
-  if (maxAttempts > 0 && failed >= maxAttempts) return [];
-  if (failed === failures) delayMs = Math.max(delayMs, uncountedRetryMs);
-  // The backoff does not postpone the next regular run of a repeating timer.
-  const nextRun = isRepeating(timer) ? nextDue(policy, time) : Infinity;
-  const latest = counts ? nextRun : Math.max(nextRun, time + uncountedRetryMs);
-  return [{ ...timer, due: Math.min(time + delayMs, latest), failures: failed }];
+  const { policy } = timer;
+  const maxAttempts = policy?.attempts || Infinity; // 0 means no limit.
+  // Without a limit, every failure is counted, since the count then only raises the backoff.
+  const isCounted = usesAttempt || maxAttempts === Infinity;
+  const failures = isCounted ? timer.failures + 1 : timer.failures;
+  if (failures >= maxAttempts) return [];
+  const retryAt = time + (isCounted ? delayMs : Math.max(delayMs, uncountedRetryMs));
+  // The backoff does not postpone the next regular run of a repeating timer. But a timer that
+  // cannot start here may back off up to `uncountedRetryMs`, however short its interval is.
+  const nextRun = isRepeating(timer) ? nextDue(policy!, time) : Infinity;
+  const latest = usesAttempt ? nextRun : Math.max(nextRun, time + uncountedRetryMs);
+  return [{ ...timer, due: Math.min(retryAt, latest), failures }];
 }

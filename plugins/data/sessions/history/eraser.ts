@@ -9,7 +9,7 @@ import { decodeViews } from "@mycnet/protocols/codec";
 import { recordRow, type Row } from "@mycnet/protocols/sessions";
 import { CallError } from "../../../../core/mod.ts";
 import { encodeKeyedResult, keyedResultOf } from "../../shards/rows/keyed_results.ts";
-import { deletionOf } from "../../shards/rows/row_order.ts";
+import { deletionOf, type RowRange } from "../../shards/rows/row_order.ts";
 import { type StepLimits, takeStep } from "../../shards/term/scan.ts";
 import { idempotencyMs } from "../calls/calls.ts";
 import { encodeError } from "../calls/stored_outcomes.ts";
@@ -44,6 +44,15 @@ interface Removal {
   readonly cursor?: Cursor;
 }
 
+/**
+ * Returns the range of a session's stored results. Their keys are `i"<session>""<idempotency
+ * key>"`, and `#` is the character after the quote.
+ */
+function resultRowsOf(key: string): RowRange {
+  const prefix = `i${recordRow(key)}`;
+  return { after: prefix, before: `${prefix}#` };
+}
+
 /** The eraser of one shard, on its primary. Each step must be committed before the next. */
 export class Eraser {
   readonly #history: ShardHistory;
@@ -72,7 +81,8 @@ export class Eraser {
   }
 
   /**
-   * A step may end at any removal, so each leaves a head row that points to the rest of the chain.
+   * A session's changes form a linked list, the newest first. A step may end at any removal, so
+   * each leaves a head row, which points to the rest of the list.
    */
   *#changeRemovals(key: string, erasure: Row): Generator<Removal> {
     for (const row of changesOf(this.#history, key, positionOf(erasure))) {
@@ -97,15 +107,17 @@ export class Eraser {
     const { type, term } = this.#history;
     const change = this.#history.changeAt(positionOf(erasure));
     const erasedAt = change === undefined ? Infinity : viewChange(change).time;
-    const prefix = `i${recordRow(key)}`;
-    const after = this.#cursor?.erasure === erasure.key ? this.#cursor.result : prefix;
-    for (const row of term.copy.scan({ after, before: `${prefix}#` })) {
+    const { after: start, before } = resultRowsOf(key);
+    const after = this.#cursor?.erasure === erasure.key ? this.#cursor.result : start;
+    for (const row of term.copy.scan({ after, before })) {
       const latest = term.peek(row.key);
       if (latest === undefined) continue;
       const keyed = keyedResultOf(decodeViews(latest));
       const due = keyed.expires;
       const writes: Row[] = [];
-      if (due < erasedAt + idempotencyMs) {
+      // A result expires `idempotencyMs` after its call.
+      const isFromBeforeErasure = due < erasedAt + idempotencyMs;
+      if (isFromBeforeErasure) {
         const gone = new CallError("answer_gone", "this call has run, and its result was erased");
         const value = encodeKeyedResult({ ...keyed, result: encodeError(type.name, gone)! });
         writes.push({ key: row.key, value, due });

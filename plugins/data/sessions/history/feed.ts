@@ -9,9 +9,13 @@
  * - the announcer calls `onListed` or `onResumed` once the snapshot of every shard is complete.
  *   That call is the announcement. It runs between two batches.
  *
- * A failed batch is bisected until a part succeeds, or one change fails alone. Only that change's
- * shard waits then, until the change succeeds or its key is set aside (feed_shard.ts). A change
- * that keeps crashing the process is parked, which stops its shard too (feed_losses.ts).
+ * Failures are handled in three ways:
+ * - A failed batch is bisected until a part succeeds, or one change fails alone. Only that change's
+ *   shard is _blocked_ then, until the change succeeds or its key is set aside.
+ * - A key that is _set aside_ is skipped, and retried later with its current state.
+ * - A _loss_ is a process that died during a callback. Each shard stores a count of them. After a
+ *   few, its changes are _suspects_, and run one at a time in a slot that isolates them. After
+ *   more, the shard is _parked_: it delivers nothing until an operator retries it.
  */
 import {
   backOff,
@@ -81,7 +85,7 @@ export interface FeedDependencies {
   readonly signal: AbortSignal;
   /** True if this feed has begun the listing, and false if it continues stored progress. */
   readonly isFromStart: boolean;
-  /** See `FeedLosses.resume`. */
+  /** The counts of losses with which this process has ended its previous feed. */
   readonly knownLosses: LossCounts;
   readonly clusterId: FollowContext["clusterId"];
   /** Aborts the signal, and has a new listing start. */
@@ -100,6 +104,11 @@ type Subject = number | FeedShard | "handler" | "announcement";
  */
 export function isFaultOfNode(error: unknown): boolean {
   return codeOf(error) === "permission_denied" || statedReason(error) === "newer_state";
+}
+
+/** Returns the size of a page if so many shards share `roundBytes`. None gets over an eighth. */
+function pageBytesAmong(shardCount: number): number {
+  return Math.ceil(roundBytes / Math.max(8, shardCount));
 }
 
 /** One listing of a consumer on one node. A shard that is down delays no other. */
@@ -223,9 +232,9 @@ export class Feed {
     const progress = await claims.progressIn(shard.number);
     if (progress?.listing !== claims.listing) return restart();
     shard.resume(progress);
-    // A takeover may follow a crash that nothing has recorded.
-    const unrecorded = isFromStart ? undefined : 1;
-    const { losses = unrecorded, announcementLosses = unrecorded } = progress;
+    // A takeover may follow a crash that nothing has recorded, so it counts as one loss.
+    const assumedLosses = isFromStart ? undefined : 1;
+    const { losses = assumedLosses, announcementLosses = assumedLosses } = progress;
     shard.losses.resume(losses, knownLosses.get(shard.number));
     if (shard.number === 0) {
       this.#announcementLosses.resume(announcementLosses, knownLosses.get("announcement"));
@@ -245,13 +254,16 @@ export class Feed {
     const { host, shards, signal, restart } = this.#dependencies;
     if (shard.blocked !== undefined) await backOff(host, retries, shard.blocked.failures, signal);
     if (shard.mustStore) await this.#storeProgress(shard);
-    const shareOf = (readers: number): number => Math.ceil(roundBytes / Math.max(8, readers));
-    const evenShare = shareOf(shards.all.length);
-    const maxBytes = this.#backlogged.has(shard) ? shareOf(this.#backlogged.size) : evenShare;
+    const evenShare = pageBytesAmong(shards.all.length);
+    const maxBytes = this.#backlogged.has(shard)
+      ? pageBytesAmong(this.#backlogged.size)
+      : evenShare;
     const { due: retry, nextDueInMs: waitMs } = shard.setAside;
+    // A blocking change may be waiting for a key that is set aside, so the retries overtake it.
     const retriesFirst = shard.blocked !== undefined;
     const input = { ...this.progressOf(shard), maxBytes, retry, retriesFirst, waitMs };
     const page = await shards.ask(shard.number, "readChanges", input);
+    // The history no longer has the changes after the cursor, or the consumer was dropped.
     if (page === null) return restart();
     // A stopped consumer keeps polling, because the answer says when an operator has dropped it.
     if (this.#missedDeletions === "stopped") {
@@ -269,10 +281,10 @@ export class Feed {
     shard.startPage(items, page.cursor);
     if (shard.losses.isParked) return await this.#park(shard);
     if (shard.blocked === undefined) this.#clearFailure(shard);
-    const isFull = this.#backlogged.has(shard) || items.length >= pageRows;
+    const hasCaughtUp = !this.#backlogged.has(shard) && items.length < pageRows;
     this.#arrivals.changed();
     while (shard.items.length > 0) await this.#handOver(shard);
-    if (shard.hasEndedPage) shard.losses.endPage(!isFull);
+    if (shard.hasEndedPage) shard.losses.endPage(hasCaughtUp);
   }
 
   #applyOperatorRequests(shard: FeedShard, { toSetAside, toUnpark }: FeedPage): void {
@@ -300,6 +312,7 @@ export class Feed {
 
   /**
    * Runs `offer`, which hands work to the deliverer, so that a crash meanwhile counts as a loss.
+   * A dead process cannot count, so the raised count is stored first, and lowered afterwards.
    * @param shard the shard that stores the count.
    */
   async #countLosses(
@@ -353,9 +366,9 @@ export class Feed {
    */
   async #offerAnnouncement(): Promise<void> {
     const { host, definition, consumer, signal, resign } = this.#dependencies;
-    const isListed = ({ cursor }: FeedShard) =>
+    const hasEndedSnapshot = ({ cursor }: FeedShard) =>
       cursor !== undefined && cursor.listedKey === undefined;
-    await this.#arrivals.until(() => this.shards.every(isListed), signal);
+    await this.#arrivals.until(() => this.shards.every(hasEndedSnapshot), signal);
     const losses = this.#announcementLosses;
     if (consumer[this.#callbackName] === undefined) losses.unwatch();
     if (losses.isParked) {
@@ -467,7 +480,10 @@ export class Feed {
     return batch;
   }
 
-  /** Runs the handler, and moves past the batch if it succeeds. */
+  /**
+   * Runs the handler, and moves past the batch if it succeeds. An item with a `problem`, whose
+   * state cannot be migrated, comes alone, and its key is set aside without the handler.
+   */
   async #handle(batch: readonly FeedItem[]): Promise<void> {
     const [{ change: first, problem, aheadTo }] = batch;
     const refusals = new Map<string, unknown>();

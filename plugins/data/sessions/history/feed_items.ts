@@ -6,7 +6,12 @@ import { viewRecord } from "@mycnet/protocols/sessions";
 import type { Host, SessionChange, SessionDefinition } from "../../../../core/mod.ts";
 import { entryOf, listedState } from "../requests/listing.ts";
 import { inVersion } from "../requests/state_conversion.ts";
-import type { SessionShards, VersionedState } from "../requests/states.ts";
+import {
+  encodedStateOf,
+  type SessionShards,
+  stateVersionOf,
+  type VersionedState,
+} from "../requests/states.ts";
 import type { FeedCursor, FeedPage } from "./requests.ts";
 import { viewChange } from "./rows.ts";
 
@@ -59,20 +64,33 @@ export async function itemsOf(
   const problems = new Map<string, Error>();
   const converted = await inVersion(shards, version, sessions, (key, it) => problems.set(key, it));
   return stored.map(({ change, cursor, bytes, isCurrent, redelivery, aheadTo }, at) => {
-    const [key, , , , stateVersion, encoded] = converted[at];
-    const problem = encoded !== undefined && stateVersion < version ? problems.get(key) : undefined;
-    const state = problem === undefined ? entryOf(definition, converted[at]).state : undefined;
+    const session = converted[at];
+    // A page may have several states of one key, and only those that are still older have failed.
+    const isStillOlder = encodedStateOf(session) !== undefined && stateVersionOf(session) < version;
+    const problem = isStillOlder ? problems.get(change.key) : undefined;
+    const state = problem === undefined ? entryOf(definition, session).state : undefined;
     const delivered = { ...change, state, shard };
     return { change: delivered, cursor, bytes, isCurrent, redelivery, aheadTo, problem };
   });
 }
 
+/**
+ * Orders the parts of a page. Retries that overtake a failing change come first. The changes
+ * follow, then the next sessions of the listing, which is a new consumer's pass over all sessions,
+ * and last the current states of retried keys, so that no older state follows a newer one.
+ */
 function storedItemsOf(host: Host, from: FeedCursor, page: FeedPage): StoredItem[] {
   const changes = page.changes.map((row): StoredItem => {
     const { key, time, cause, position, after } = viewChange(row);
     const change = { key, time: new Date(time), cause, position };
-    const [, { length: bytes }] = row;
-    return { change, after, cursor: { ...from, position }, bytes, isCurrent: false };
+    const [_position, encoded] = row;
+    return {
+      change,
+      after,
+      cursor: { ...from, position },
+      bytes: encoded.length,
+      isCurrent: false,
+    };
   });
   const { position } = page.cursor;
   const sessionItem = (key: string, record: Uint8Array | undefined, cursor: FeedCursor) => {

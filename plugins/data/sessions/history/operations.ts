@@ -6,6 +6,7 @@ import type { HistoryShards } from "./requests.ts";
 
 /** A step starts no page after this time, in ms. */
 const stepMs = 3000;
+const cursorPattern = /^(?<id>[\w-]{1,64})\/(?<shardText>\d{1,4})\/(?<positionText>\d{1,16})$/;
 
 /** Returns the shard of a key. @throws `invalid_argument` for an invalid key. */
 export function shardOfValidKey(shards: HistoryShards, key: string): number {
@@ -29,8 +30,8 @@ export async function undoSome(
       remedy: "That has dropped its history, so the remaining changes cannot be undone.",
     });
   }
-  const cursor = /^([\w-]{1,64})\/(\d{1,4})\/(\d{1,16})$/.exec(start || `${host.id()}/0/0`);
-  const [, id, shardText, positionText] = cursor ?? [];
+  const cursor = cursorPattern.exec(start || `${host.id()}/0/0`);
+  const { id, shardText, positionText } = cursor?.groups ?? {};
   if (id === undefined || Number(shardText) >= shards.all.length) {
     throw new MycnetError("invalid_argument", "after: expected the `next` of an earlier answer");
   }

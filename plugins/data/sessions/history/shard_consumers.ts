@@ -5,6 +5,11 @@
  * stores it about once a second, so that the next node can continue there. Reports with an older
  * epoch are refused. A consumer is outdated if the history lacks changes that follow its cursor. It
  * must then start again with a listing, which is a snapshot of all sessions.
+ *
+ * The shard also keeps tasks for a consumer until its progress shows them done:
+ * - to _redeliver_ the keys that a replaced node may have overwritten with older states;
+ * - to _set aside_ a key that keeps failing, as in a dead letter queue;
+ * - to _unpark_, that is, to retry a change that has crashed too many processes (its `losses`).
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { MycnetError } from "../../../../core/mod.ts";
@@ -31,9 +36,9 @@ export interface ConsumerTasks {
    * The keys that a replaced node may have overwritten, in the order in which they are delivered.
    */
   readonly redeliveries?: readonly { readonly id: string; readonly key: string }[] | undefined;
-  /** See `FeedPage.toSetAside`. */
+  /** The key that an operator wants set aside. */
   readonly toSetAside?: string | undefined;
-  /** See `FeedPage.toUnpark`. */
+  /** The id of an operator's request to retry what is parked. */
   readonly toUnpark?: string | undefined;
 }
 
@@ -50,9 +55,11 @@ export interface UnhandledDeletions {
  * nothing.
  */
 const inherited = "inherited";
+/** The `origin` of a consumer with too many redeliveries. No history has it, so it is outdated. */
+const overflowed = "";
 
 interface StoredConsumer extends ConsumerClaim, ConsumerProgress, ConsumerTasks {
-  /** See `ShardHistory.origin`. */
+  /** The id of the history that its cursor refers to. In any other, it is outdated. */
   readonly origin: string;
   /** The epoch in which its listing began. Releases before 9 do not store it. */
   readonly firstEpoch?: number | undefined;
@@ -70,7 +77,7 @@ interface KnownConsumer {
 /** The consumers of one shard, on its primary. Writes throw as `Term.append`. */
 export class ShardConsumers {
   readonly #history: ShardHistory;
-  /** The latest report of each consumer. */
+  /** The number of each consumer's latest report, which shows if a report arrives too late. */
   readonly #reports = new Map<string, ConsumerProgress["report"]>();
   readonly #known = new Map<string, KnownConsumer>();
 
@@ -92,7 +99,7 @@ export class ShardConsumers {
 
   /** Takes a consumer over. Returns null if it must start again. */
   claim(claim: ConsumerClaim): ConsumerProgress | null {
-    const latest = this.#find(claim)?.latest;
+    const latest = this.#findIfOwner(claim)?.latest;
     if (latest === undefined || this.#isOutdated(latest)) return null;
     const { firstEpoch = latest.epoch } = latest;
     return this.#store({ ...latest, ...claim, firstEpoch, failure: undefined });
@@ -101,7 +108,7 @@ export class ShardConsumers {
   /** Starts a consumer with a listing. @throws `too_large`. */
   start(claim: ConsumerClaim, listing: string): ConsumerProgress {
     const { type, origin, committed } = this.#history;
-    const earlier = this.#find(claim)?.latest;
+    const earlier = this.#findIfOwner(claim)?.latest;
     if (earlier === undefined && this.#known.size >= maxConsumers) {
       throw new MycnetError("too_large", `"${type.name}" has ${maxConsumers} consumers already`, {
         remedy: "Drop unused ones with `mycnet sessions drop-consumer`.",
@@ -131,7 +138,7 @@ export class ShardConsumers {
 
   /** Returns what a consumer has yet to handle: some keys, and the changes after a position. */
   backlogOf(name: string): UnhandledDeletions & { readonly position: number } {
-    const latest = this.#get(name);
+    const latest = this.#latestOf(name);
     const { redeliveries = [], setAside = [], cursor: { position } } = latest;
     const keys = [...redeliveries, ...setAside].map((it) => it.key);
     return { name, keys, position, mayKeepDeleted: this.#mayKeepDeleted(latest) };
@@ -157,7 +164,7 @@ export class ShardConsumers {
 
   /** True if the history has every change that follows a consumer's progress. */
   canContinue(progress: ConsumerClaim & ConsumerProgress): boolean {
-    const latest = this.#find(progress)?.latest;
+    const latest = this.#findIfOwner(progress)?.latest;
     return latest?.listing === progress.listing && !this.#isOutdated({ ...latest, ...progress });
   }
 
@@ -194,23 +201,22 @@ export class ShardConsumers {
     const { type: { host }, commits } = this.#history;
     const added = keys.map((key) => ({ id: host.id(), key }));
     const redeliveries = [...latest.redeliveries ?? [], ...added];
-    // No history has an empty origin, so that makes the consumer outdated.
-    if (redeliveries.length > maxRedeliveries) this.#store({ ...latest, origin: "" });
+    if (redeliveries.length > maxRedeliveries) this.#store({ ...latest, origin: overflowed });
     else this.#store({ ...latest, redeliveries });
     commits.changed(); // This ends the consumer's long poll.
   }
 
   /** @throws `not_found`. */
   keysSetAside(name: string): readonly SetAsideKey[] {
-    return this.#get(name).setAside ?? [];
+    return this.#latestOf(name).setAside ?? [];
   }
 
   /** Asks a consumer to set a key aside. @throws `not_found`, `conflict`, `too_large`. */
   setAside(name: string, key: string): void {
-    const latest = this.#get(name);
-    const { setAside = [], toSetAside = key } = latest;
+    const latest = this.#latestOf(name);
+    const { setAside = [], toSetAside } = latest;
     if (setAside.some((it) => it.key === key)) return;
-    if (toSetAside !== key) {
+    if (toSetAside !== undefined && toSetAside !== key) {
       const message = `"${name}" has yet to set the key ${JSON.stringify(toSetAside)} aside`;
       throw new MycnetError("conflict", message, {
         remedy: "Check that a node runs the consumer, and try again.",
@@ -220,7 +226,7 @@ export class ShardConsumers {
       const message = `"${name}" has set ${maxSetAside} keys of that shard aside already`;
       throw new MycnetError("too_large", message, { remedy: "Remove their causes first." });
     }
-    this.#store({ ...latest, toSetAside });
+    this.#store({ ...latest, toSetAside: key });
     this.#history.commits.changed(); // This ends the consumer's long poll.
   }
 
@@ -229,7 +235,7 @@ export class ShardConsumers {
    * @throws `not_found`.
    */
   retry(name: string): boolean {
-    const latest = this.#get(name);
+    const latest = this.#latestOf(name);
     const { losses = 0, announcementLosses = 0 } = latest;
     if (Math.max(losses, announcementLosses) < lossLimits.setAside) return false;
     this.#store({ ...latest, toUnpark: latest.toUnpark ?? this.#history.type.host.id() });
@@ -271,7 +277,7 @@ export class ShardConsumers {
     });
   }
 
-  #get(name: string): StoredConsumer {
+  #latestOf(name: string): StoredConsumer {
     const known = this.#known.get(name);
     if (known !== undefined) return known.latest;
     const type = this.#history.type.name;
@@ -281,7 +287,7 @@ export class ShardConsumers {
   }
 
   /** @throws `lease_lost` if another node has taken the consumer over. */
-  #find({ name, epoch }: ConsumerClaim): KnownConsumer | undefined {
+  #findIfOwner({ name, epoch }: ConsumerClaim): KnownConsumer | undefined {
     const known = this.#known.get(name);
     if (known === undefined || known.latest.epoch <= epoch) return known;
     throw new MycnetError("lease_lost", `"${known.latest.node}" runs the consumer "${name}" now`);

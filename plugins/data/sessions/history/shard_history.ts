@@ -221,12 +221,14 @@ export class ShardHistory {
 
   /** The write hook. It returns a change together with its rows in the history. */
   #addHistoryRows(change: PendingChange, cause: Cause | undefined): PendingChange {
+    // A restore's writes are not recorded. Any other write without a cause is a migration.
     const isOfRestore = cause === undefined && this.term.restore.phase !== "open";
     const recordedCause = isOfRestore ? undefined : cause ?? migration;
     const earlier = this.#appended;
     const rows: Row[] = [];
     for (const row of change.rows) this.#addWrites(rows, row, change.time, recordedCause);
-    if (this.#appended === earlier) return { ...change, rows };
+    const hasRecorded = this.#appended !== earlier;
+    if (!hasRecorded) return { ...change, rows };
     const position = this.#appended;
     const onCommit = (): void => {
       this.committed = position;
@@ -261,6 +263,7 @@ export class ShardHistory {
     const after = row.value && viewRecord(row.value);
     const isChange = erases || !isSameState(before, after);
     if (!this.isKept || !isChange) return this.#addRecord(rows, row, key, previous);
+    // Positions follow the clock, so that a time can be looked up, but rise even if it goes back.
     const position = Math.max(this.#appended + 1, Math.floor(time) * positionsPerMs);
     this.#appended = position;
     this.#addRecord(rows, row, key, position);
@@ -270,7 +273,10 @@ export class ShardHistory {
     if (erases) rows.push(writeErasure(key, position));
   }
 
-  /** Adds the writes that store or delete a record, and point to its last change. */
+  /**
+   * Adds the writes that store or delete a record, and point to its last change, unless that has
+   * expired. A deleted record cannot hold the pointer, so a head row does.
+   */
   #addRecord(rows: Row[], row: Row, key: string, position: number): void {
     const { value, due } = row;
     if (position <= this.start) rows.push(row);

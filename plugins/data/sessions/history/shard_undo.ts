@@ -62,17 +62,9 @@ export const shardUndo: HistoryHandlers<"undo" | "revert"> = {
       ),
     );
     const counts = outcomes.reduce<UndoCounts>(addUndoCounts, noUndoCounts);
-    const { start, settings: { retentionMs } } = history;
     const [firstPosition = endPosition] = found.at(0) ?? [];
-    // An operation that began before this position may have older changes that have expired.
-    const marginMs = Math.min(maxPauseMs, retentionMs / 2);
-    const completeFrom = start === 0 ? 0 : start + marginMs * positionsPerMs;
-    return await term.answer({
-      ...counts,
-      firstPosition,
-      completeFrom,
-      next,
-    });
+    const completeFrom = firstCompletePosition(primary);
+    return await term.answer({ ...counts, firstPosition, completeFrom, next });
   },
 
   async revert(primary, { id, key, position, before }, { by }) {
@@ -87,8 +79,9 @@ export const shardUndo: HistoryHandlers<"undo" | "revert"> = {
     if (isRetry) return { unknownTimers: 0 };
     const row = history.changeAt(position);
     const change = row && decodeChange(row);
-    const isErased = term.copy.scan(erasuresAfter(key, position)).some(() => true) ||
-      (before && change?.erases);
+    // An erasure removes all of a session's states before it.
+    const hasLaterErasure = term.copy.scan(erasuresAfter(key, position)).some(() => true);
+    const isErased = hasLaterErasure || (before && change?.erases);
     if (change?.key !== key || isErased) {
       throw new MycnetError(
         "not_found",
@@ -106,6 +99,16 @@ export const shardUndo: HistoryHandlers<"undo" | "revert"> = {
     return await term.answer({ unknownTimers: counts.unknownTimers ?? 0 });
   },
 };
+
+/**
+ * Returns the position from which an operation is known to be whole in the history. One whose first
+ * change is close to the history's start may have had earlier changes, which have expired.
+ * Positions grow with the clock, so "close" is the longest pause within an operation.
+ */
+function firstCompletePosition({ history: { start, settings } }: HistoryPrimary): number {
+  const marginMs = Math.min(maxPauseMs, settings.retentionMs / 2);
+  return start === 0 ? 0 : start + marginMs * positionsPerMs;
+}
 
 /** Finds a request's first change of each session, in the next page of the history. */
 function findChanges(
@@ -145,15 +148,20 @@ async function undoFrom(
   await term.prefetch(key);
   checkServing(primary);
   if (lock === undefined) return failed(key, busy("the session").message);
-  const skipped = { skipped: 1, skippedKeys: [key] };
   const later = changesAbove(primary, key, position).take(laterChanges).toArray().reverse();
   const standing = withoutUndone([first, ...later]);
-  const isRetry = later.some((it) => it.cause.id === cause.id);
-  if (!standing.includes(first)) return isRetry ? { undone: 1 } : { unchanged: 1 };
-  const isOwn = (it: Change): boolean => it.cause.id === first.cause.id && !it.erases;
-  if (later.length === laterChanges || !standing.every(isOwn)) return skipped;
-  // A restore or a loss changes a session without a trace in its history.
-  if (!isSameState(term.recordOf(key), (later.at(-1) ?? first).after)) return skipped;
+  const isUndoneAlready = !standing.includes(first);
+  if (isUndoneAlready) {
+    const isRetry = later.some((it) => it.cause.id === cause.id);
+    return isRetry ? { undone: 1 } : { unchanged: 1 };
+  }
+  const mayHaveUnreadChanges = later.length === laterChanges;
+  const hasLaterWork = standing.some((it) => it.cause.id !== first.cause.id || it.erases);
+  const skipped = { skipped: 1, skippedKeys: [key] };
+  if (mayHaveUnreadChanges || hasLaterWork) return skipped;
+  // A restore or a loss of data changes a session without a trace in its history.
+  const lastRecorded = (later.at(-1) ?? first).after;
+  if (!isSameState(term.recordOf(key), lastRecorded)) return skipped;
   if (isSameState(term.recordOf(key), before)) return { unchanged: 1 };
   const state = before && await acceptEarlierState(primary, key, before, dryRun);
   // `standing` has the newest change first, so this finds the oldest deletion.
@@ -203,6 +211,7 @@ function timersAfter(
 /**
  * Returns the changes that are still in effect, the newest first. It leaves out migrations, and
  * each undo together with the changes that it has taken back. An undo's `name` is the id of those.
+ * Going from the newest lets an undo be undone too: of A, undo(A) and undo(undo(A)), A stands.
  */
 function withoutUndone(changes: readonly Change[]): Change[] {
   const ids = new Set(changes.map((it) => it.cause.id));

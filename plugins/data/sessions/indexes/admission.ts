@@ -8,7 +8,7 @@
  *
  * During a deploy, newer code may see other terms in the same state, because it migrates the state
  * first. That view of the index is a projection (projections.ts). The change claims those terms
- * too.
+ * too. A _level_ names such a version of the code: its state version and its defaults.
  */
 import {
   backOff,
@@ -69,6 +69,7 @@ export class IndexAdmission implements Admission {
     return wanted.length === 0 ? undefined : this.#claim(change, wanted[0].spec);
   }
 
+  /** Admits a state that a call has only migrated. A projection has normally claimed its terms. */
   admitMigrated(change: StateChange): Promise<Disposable> | undefined {
     const { catalog, term } = this.#indexes;
     // Only a session whose conversion has failed can lack claims, and only once the others have
@@ -144,13 +145,13 @@ export class IndexAdmission implements Admission {
     using claims = new DisposableStack();
     const claimed: WantedTerm[] = [];
     claims.defer(() => this.#releaseUnused(claimed));
-    const isOlder = this.#indexes.derive(change.after).some((it) => it.isOutdated);
-    const newer = isOlder ? await newerTerms(this.#indexes, this.#projector, change) : [];
+    const hasNewerViews = this.#indexes.derive(change.after).some((it) => it.isOutdated);
+    const newer = hasNewerViews ? await newerTerms(this.#indexes, this.#projector, change) : [];
     let obstacle = "the other shards have not answered";
     for (let failures = 0; !ended.signal.aborted && primaryTerm.isOpen; failures++) {
       try {
         const attempt = await this.#tryClaim(change, newer, claimed, ended.signal);
-        if (attempt !== undefined) {
+        if (attempt !== "busy") {
           claims.use(attempt);
           return newer.length === 0 ? claims.move() : this.#untilProjected(claims.move(), newer);
         }
@@ -167,7 +168,8 @@ export class IndexAdmission implements Admission {
   }
 
   /**
-   * Makes one attempt, and returns it if it is granted.
+   * Makes one attempt, and returns it if it is granted. A term is `busy` while another change that
+   * wants it is undecided.
    * @param claimed is set to the terms for which this attempt stores claims.
    */
   async #tryClaim(
@@ -175,7 +177,7 @@ export class IndexAdmission implements Admission {
     newer: readonly NewerTerm[],
     claimed: WantedTerm[],
     signal: AbortSignal,
-  ): Promise<Attempt | undefined> {
+  ): Promise<Attempt | "busy"> {
     // An index may have been added or dropped during any wait.
     let wanted = this.#wantedTerms(change, newer);
     const unconfirmed = wanted.filter(({ spec }) => this.#awaitsProjection(spec));
@@ -184,16 +186,20 @@ export class IndexAdmission implements Admission {
       wanted = this.#wantedTerms(change, newer);
     }
     // Another session of this shard may be trying one of the terms.
-    for (let rival = this.#rivalOf(wanted); rival !== undefined; rival = this.#rivalOf(wanted)) {
+    let rival = this.#rivalOf(wanted);
+    while (rival !== undefined) {
       await orAborted(rival.ended, signal);
       wanted = this.#wantedTerms(change, newer);
+      rival = this.#rivalOf(wanted);
     }
-    if (!this.#isFreeHere(change, wanted)) return undefined;
+    if (!this.#isFreeHere(change, wanted)) return "busy";
     using stack = new DisposableStack();
     const attempt = stack.use(this.#unique.start(change.key, wanted));
     claimed.splice(0, Infinity, ...wanted);
     const isFree = await this.#isFreeElsewhere(change, wanted, signal);
-    if (!isFree || attempt.state !== "asking" || !this.#indexes.term.isOpen) return undefined;
+    // While it was asking, this shard may have yielded a term to a shard with a lower number.
+    const wasOvertaken = attempt.state !== "asking";
+    if (!isFree || wasOvertaken || !this.#indexes.term.isOpen) return "busy";
     attempt.state = "granted";
     stack.move();
     return attempt;
@@ -226,10 +232,13 @@ export class IndexAdmission implements Admission {
     const index = this.#indexes.catalog.find(spec.signature)!;
     const level = levelIn(this.#indexes.type.definition, spec);
     if (!needsProjection(level)) return false;
+    // An older view that is declared to give the same entries can stand in for this host's.
     const equal = declaredEqual(index, level);
     if (equal === "stored") return false;
-    const rounds = [equal?.confirmedRound, projectionAt(index, level)?.confirmedRound];
-    return index.round === undefined || !rounds.includes(index.round);
+    // A confirmation holds only for the index's current round of claiming.
+    const confirmedRounds = [equal?.confirmedRound, projectionAt(index, level)?.confirmedRound];
+    const isConfirmed = index.round !== undefined && confirmedRounds.includes(index.round);
+    return !isConfirmed;
   }
 
   /** @throws unless all shards have claimed the terms that this host's code sees. */
@@ -298,7 +307,8 @@ export class IndexAdmission implements Admission {
   }
 
   /**
-   * Queues the release of claims that the change has not used. A transaction's wait for its end.
+   * Queues the release of claims that the change has not used. Those of a transaction are kept
+   * until it has ended.
    */
   #releaseUnused(wanted: readonly WantedTerm[]): void {
     for (const { spec, term } of wanted) {

@@ -9,6 +9,10 @@
  *
  * It then deletes the rows of dropped indexes.
  *
+ * A _projection_ is an index as one version of the code sees it. A _claim_ tells the shard that a
+ * unique value hashes to that this shard has the value. In a _round_, all shards send all their
+ * claims again by a backfill, as after a loss of data.
+ *
  * The catalog replaces an index's object whenever the index changes. So after each await, comparing
  * it with `indexes.current` shows whether the work still applies.
  */
@@ -118,9 +122,8 @@ export class Builder {
     this.wake(delayMs);
     const index = indexes.current(signature);
     if (!unique || index?.round === undefined) return;
-    // In a round, each shard claims all its terms again by a backfill. See coordinator.ts.
-    const endsRound = index.position === undefined && index.round !== index.claimedRound;
-    await this.#updateClaims(index, endsRound ? { claimedRound: index.round } : undefined);
+    await this.#updateClaims(index);
+    // The values that a projection had found before that call are now claimed.
     for (const projection of index.projections.filter((it) => it.phase === "filled")) {
       const isSame = indexes.current(signature)?.projections.includes(projection);
       if (isSame) indexes.catalog.updateProjection(index, projection.id, { phase: "claimed" });
@@ -128,7 +131,7 @@ export class Builder {
     }
   }
 
-  /** Takes one step of a backfill. Returns false if none is due. */
+  /** Takes one step of a backfill, unless the index changes first. Returns false if none is due. */
   async #backfillSome(signature: string): Promise<boolean> {
     const { indexes, unique, steps } = this.#dependencies;
     const index = indexes.current(signature);
@@ -163,23 +166,22 @@ export class Builder {
     }
   }
 
-  /**
-   * Works off the queued claims and releases, and rechecks some duplicates.
-   * @param roundEnd the change to the catalog that ends this shard's round, if this pass ends it.
-   */
-  async #updateClaims(index: ShardIndex, roundEnd: Partial<ShardIndex> | undefined): Promise<void> {
+  /** Works off the queued claims and releases, ends the round, and rechecks some duplicates. */
+  async #updateClaims(index: ShardIndex): Promise<void> {
     const { indexes, unique, transactionsEnded } = this.#dependencies;
+    const isBackfilled = index.position === undefined;
+    const endsRound = isBackfilled && index.round !== index.claimedRound;
     // A transaction from before the round may bring a term whose claim was lost.
-    if (roundEnd) await transactionsEnded();
+    if (endsRound) await transactionsEnded();
     const hosts = await this.#hosts();
     for await (const rows of indexes.scan(index, rowsOfKind(index, "todo"), stepLimits)) {
       const isSettled = await updateClaims(indexes, unique, hosts, index, rows);
       if (!isSettled) this.wake(busyMs);
     }
-    const now = indexes.current(index.spec.signature);
-    if (now?.id !== index.id) return;
-    if (roundEnd !== undefined) {
-      if (now === index) indexes.catalog.update(now, roundEnd);
+    const latest = indexes.current(index.spec.signature);
+    if (latest?.id !== index.id) return;
+    if (endsRound) {
+      if (latest === index) indexes.catalog.update(index, { claimedRound: index.round });
       else this.wake();
     }
     // A duplicate may end by a change in another shard, so each is rechecked in turn.

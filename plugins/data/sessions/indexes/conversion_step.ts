@@ -7,15 +7,16 @@
  * still read it.
  *
  * A session has a `changed` mark while it awaits a conversion, and a `failed` mark if that has
- * failed.
+ * failed. Its _places_ are where its entries are: its indexed values (`terms`) and its sort key. An
+ * index may declare with `unchangedSince` that `migrate` keeps those from some state version on.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { decodeRecord, recordRow, type Row, viewRecord } from "@mycnet/protocols/sessions";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { type ConvertedState, isSameState, type KeyedState } from "../requests/states.ts";
 import { entriesIn, type ShardIndex } from "./catalog.ts";
-import { type Entries, haveSamePlaces } from "./entries.ts";
-import { placesIn } from "./projected_entries.ts";
+import { type Entries, haveSamePlaces, type Places } from "./entries.ts";
+import { placesIn, type SessionEntries } from "./projected_entries.ts";
 import { needsConversion, type Projection } from "./projections.ts";
 import { type ProjectionMark, projectionMark, writeOf } from "./rows.ts";
 import { entriesOfRow, type ShardIndexes } from "./shard_indexes.ts";
@@ -59,8 +60,10 @@ export class ConversionStep {
     const failed = this.#markOf("failed", key);
     const isMarked = term.peek(changed) !== undefined;
     const hasFailed = term.peek(failed) !== undefined;
+    // The session may have changed during the conversion. If its mark is gone, a later conversion
+    // has been recorded already. If not, this result serves until the mark has it converted again.
     const isCurrent = isSameState(viewRecord(value!), given);
-    if (!isCurrent && !isMarked) return; // The session has changed, and was converted again already.
+    if (!isCurrent && !isMarked) return;
     const rows: Row[] = isMarked && isCurrent ? [writeOf(changed, undefined)] : [];
     const time = type.host.wallTime();
 
@@ -79,7 +82,9 @@ export class ConversionStep {
     if (hasFailed) rows.push(writeOf(failed, undefined));
     if (isCurrent && this.#contradictsDeclaration(stored, entries)) this.counterexample ??= key;
     const change = this.#changeTo(key, stored, entries);
-    this.hasOtherResult ||= change !== undefined && !isMarked && !hasFailed;
+    // Without a mark, the entries already belong to this state, so only `migrate` can differ.
+    const wasConvertedBefore = !isMarked && !hasFailed;
+    if (wasConvertedBefore && change !== undefined) this.hasOtherResult = true;
     rows.push(...change?.rows ?? []);
     if (rows.length > 0) term.append({ time, rows, onCommit: change?.onCommit });
   }
@@ -105,6 +110,15 @@ export class ConversionStep {
     return isDeclared && !mayBeDefault && !haveSamePlaces(stored, converted);
   }
 
+  /** True if the code of the previous state version finds a session under other values. */
+  #differsFromOlderCode(before: SessionEntries, storedVersion: number, converted: Places): boolean {
+    const { stateVersion } = this.#projection;
+    if (storedVersion >= stateVersion) return false;
+    const previous = this.#index.projections.findLast((it) => it.stateVersion < stateVersion);
+    const older = placesIn(before, previous?.id);
+    return older.terms.length > 0 && !haveSamePlaces(older, converted);
+  }
+
   /** Returns the change that gives a session its converted entries, or undefined if it has them. */
   #changeTo(
     key: string,
@@ -115,12 +129,9 @@ export class ConversionStep {
     const { id } = this.#projection;
     const conversion = { projection: id, terms, order };
     const before = { stored, conversions: this.#indexes.conversionsOf(index, key, stored) };
-    const { stateVersion } = this.#projection;
-    const previous = index.projections.findLast((it) => it.stateVersion < stateVersion);
-    const known = placesIn(before, previous?.id);
-    this.convertsValues ||= stored.stateVersion < stateVersion && known.terms.length > 0 &&
-      !haveSamePlaces(known, conversion);
+    this.convertsValues ||= this.#differsFromOlderCode(before, stored.stateVersion, conversion);
     if (haveSamePlaces(placesIn(before, id), conversion)) return undefined;
+    // The conversions for other projections stay, if those projections still exist.
     const conversions = before.conversions.filter(({ projection }) =>
       projection !== id && index.projections.some((it) => it.id === projection)
     );

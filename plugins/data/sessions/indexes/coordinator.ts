@@ -43,33 +43,36 @@ export async function dropIndex(hosts: IndexHosts, signature: string): Promise<v
 
 /**
  * Installs missing indexes, finishes drops and advances rounds. Returns true if all is complete.
+ * An index that is being dropped is installed again if this host declares it.
  */
 export async function coordinate(
   hosts: IndexHosts,
   declared: readonly IndexSpec[],
 ): Promise<boolean> {
   const found = await readIndexes(hosts, "status");
-  const specs = declared.filter(({ signature }) =>
+  const toInstall = declared.filter(({ signature }) =>
     !found.some(([it]) => it.spec.signature === signature)
   );
-  let isDone = true;
+  let areRoundsDone = true;
   for (const parts of found) {
     const { signature } = parts[0].spec;
     const own = declared.filter((it) => it.signature === signature);
     const spec = [...parts.map((it) => it.spec), ...own].reduce(mergeSpecs);
     const isDropping = parts.some((it) => it.isDropping);
+    // `mergeSpecs` returns its first argument if the second adds nothing to it.
     const isEverywhere = parts.length === hosts.all.length &&
       parts.every((it) => mergeSpecs(it.spec, spec) === it.spec);
     if (isDropping && own.length === 0) await dropIndex(hosts, signature);
-    else if (isDropping || !isEverywhere) specs.push(spec);
+    else if (isDropping || !isEverywhere) toInstall.push(spec);
     else if (spec.unique) {
       await spreadVersion(hosts, parts);
       const hasAllClaims = await advanceRound(hosts, parts);
-      if (!hasAllClaims) isDone = false;
+      if (!hasAllClaims) areRoundsDone = false;
     }
   }
-  if (specs.length > 0) await hosts.askHosts(hosts.all, "install", () => ({ specs }));
-  return isDone && specs.length === 0;
+  if (toInstall.length === 0) return areRoundsDone;
+  await hosts.askHosts(hosts.all, "install", () => ({ specs: toInstall }));
+  return false;
 }
 
 /** Tells all shards the highest state version. Code of that version may not declare the index. */
@@ -87,10 +90,15 @@ async function advanceRound(
 ): Promise<boolean> {
   const input = { signature: parts[0].spec.signature, ids: parts.map(partId) };
   const round = roundOf(input.ids);
-  const late = parts.filter((it) => it.round !== round).map((it) => it.shard);
-  if (late.length === 0 && parts.every((it) => it.hasAllClaims)) return true;
-  if (late.length > 0) await hosts.askHosts(late, "startRound", () => input);
-  else if (parts.every((it) => it.claimedRound === round)) {
+  const notStarted = parts.filter((it) => it.round !== round).map((it) => it.shard);
+  if (notStarted.length > 0) {
+    await hosts.askHosts(notStarted, "startRound", () => input);
+    return false;
+  }
+  if (parts.every((it) => it.hasAllClaims)) return true;
+  const haveAllSentClaims = parts.every((it) => it.claimedRound === round);
+  if (haveAllSentClaims) {
+    // The shards record which losses of data this round has made up for.
     const losses = lossesOf(parts.map((it) => it.lineage));
     await hosts.askHosts(hosts.all, "endRound", () => ({ ...input, losses }));
   }

@@ -96,7 +96,7 @@ function untilSessionsCurrent(
 ): Promise<unknown> | undefined {
   const behind = copies.filter((it) => it.hasSkipped);
   if (behind.length === 0) return undefined;
-  const rows = new Set(items.map(([, [key]]) => recordRow(key)));
+  const rows = new Set(items.map(([_position, [key]]) => recordRow(key)));
   return allPending(behind, (it) => it.untilCurrent((row) => rows.has(row)));
 }
 

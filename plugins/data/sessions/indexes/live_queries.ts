@@ -30,6 +30,7 @@ import { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { layoutId, layoutsOf } from "../../../shared/shards/layout.ts";
 import { inVersion } from "../requests/state_conversion.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
+import { encodedStateOf } from "../requests/states.ts";
 import { digestOf, fillPage, type MergedPage, mergePages } from "./pages.ts";
 import {
   type IndexHosts,
@@ -440,8 +441,9 @@ function resumedWatch(
 }
 
 function haveSameStates(a: readonly ListedSession[], b: readonly ListedSession[]): boolean {
-  return a.length === b.length && a.every(([key, , , , , state], at) => {
-    const [otherKey, , , , , otherState] = b[at];
-    return key === otherKey && sameBytes(state!, otherState!);
+  return a.length === b.length && a.every((session, at) => {
+    const [key] = session;
+    const [otherKey] = b[at];
+    return key === otherKey && sameBytes(encodedStateOf(session)!, encodedStateOf(b[at])!);
   });
 }

@@ -42,7 +42,7 @@ import { sessionIn } from "./rows.ts";
 /** For a smaller offset, sending all positions costs less than a round of samples. */
 const minSampledOffset = 500;
 
-/** The entries that a round has found: each position, with the number of its term in the query. */
+/** The entries that a round has found: each position, with the number of its queried value. */
 type FoundEntries = SortedPrefix<number>;
 
 /** Returns the page that follows the first `offset` sessions of a query. */
@@ -79,6 +79,7 @@ class OffsetQuery {
 
   async read(): Promise<MergedPage> {
     const { counted, range } = this.#input;
+    // A total locates the page from the end only if it counts the very range that is read.
     const countsFirst = this.#offset >= minSampledOffset && counted === range;
     const total = countsFirst ? await queryCount(this.#hosts, this.#input) : undefined;
     this.#total = total;
@@ -90,8 +91,11 @@ class OffsetQuery {
   }
 
   async #findFromStart(): Promise<FoundEntries> {
-    const mayHaveItems = this.#offset < minSampledOffset || await this.#skipSamples();
-    return mayHaveItems ? await this.#findEntries() : { items: [], hasMore: false };
+    if (this.#offset >= minSampledOffset) {
+      const outcome = await this.#skipSamples();
+      if (outcome === "pastLastEntry") return { items: [], hasMore: false };
+    }
+    return await this.#findEntries();
   }
 
   /**
@@ -123,31 +127,27 @@ class OffsetQuery {
     return { ...this.#input, counted, confirmed: this.#confirmed };
   }
 
-  /** Skips most of the offset. Returns false if it is beyond the last entry. */
-  async #skipSamples(): Promise<boolean> {
+  /** Round 1: skips most of the offset. */
+  async #skipSamples(): Promise<"mayHaveEntries" | "pastLastEntry"> {
     const offset = this.#offset;
     const shardCount = this.#shards.length;
-    // The distance between samples. It makes them about as many as the positions that remain to
-    // skip.
-    const evenStride = Math.sqrt(offset / shardCount);
-    const stride = Math.ceil(Math.max(evenStride, offset / indexLimits.pageItems));
-    // The number of samples to skip. Before the last one, each other shard may have up to
-    // `stride - 1` entries that no sample stands for.
-    const limit = Math.floor((offset - (shardCount - 1) * (stride - 1)) / stride);
-    if (limit <= 0) return true;
+    const { stride, limit } = planSamples(offset, shardCount);
+    if (limit <= 0) return "mayHaveEntries";
     const merge = (samples: readonly ShardSamples[]) =>
       mergeSorted(samples.map(prefixOf), { isBackward: this.#input.isBackward, limit });
     let samples = await this.#askSamples(stride, likelyShare(offset, 1 / shardCount));
     let skipped = merge(samples);
     if (skipped.hasMore && skipped.items.length < limit) {
+      // One shard has more than its likely share of the skipped entries. It may have them all.
       samples = await this.#askSamples(stride, offset);
       skipped = merge(samples);
     }
     for (const [position, shard] of skipped.items) this.#starts.set(shard, position);
     this.#skippedTo = lastPosition(skipped.items);
     this.#offset -= skipped.items.length * stride;
+    // A shard tells its count only if its samples have reached its last entry.
     const entryCount = samples.reduce((sum, { count = Infinity }) => sum + count, 0);
-    return entryCount > offset;
+    return entryCount > offset ? "mayHaveEntries" : "pastLastEntry";
   }
 
   async #askSamples(stride: number, entries: number): Promise<ShardSamples[]> {
@@ -158,7 +158,7 @@ class OffsetQuery {
     return answers.flatMap((it) => it.result.samples);
   }
 
-  /** Skips the rest of the offset, and returns the entries of the page. */
+  /** Round 2: skips the rest of the offset, and returns the entries of the page. */
   async #findEntries(): Promise<FoundEntries> {
     const { limit, isBackward } = this.#input;
     // By key, since a session may move in the order between two rounds.
@@ -184,7 +184,8 @@ class OffsetQuery {
   }
 
   /**
-   * False for an entry before a skipped sample. One that was added there must not start the page.
+   * False for an entry before the furthest skipped one. The rest of the offset normally covers all
+   * such entries, but more may have been added since round 1, and those must not start the page.
    */
   #isBeyondSkipped(position: string): boolean {
     if (this.#skippedTo === undefined) return true;
@@ -209,7 +210,7 @@ class OffsetQuery {
     return mergeSorted(answers.map((it) => it.result), { ...this.#input, limit: wanted });
   }
 
-  /** Returns the sessions of some entries, unless one of them no longer matches at its position. */
+  /** Round 3: returns the sessions of some entries, unless one is no longer at its position. */
   async #fetch({ items, hasMore }: FoundEntries): Promise<MergedPage | undefined> {
     if (items.length === 0) return { sessions: [], next: undefined };
     const terms = termsOf(this.#input);
@@ -236,6 +237,22 @@ class OffsetQuery {
     const rest = start === undefined ? range : restOfRange(range, start, isBackward);
     return queryPage(this.#hosts, { ...this.#round, range: rangeToTuple(rest) }, false);
   }
+}
+
+/**
+ * Returns the distance between a shard's samples, and the number of merged samples to skip.
+ *
+ * Each sample stands for `stride` entries of its shard. But before the last skipped sample, every
+ * other shard may have up to `stride - 1` entries that no sample stands for. The rest of the offset
+ * must cover those, or the page would start too late. For an offset of 1600 in 4 shards, the stride
+ * is 20, and up to 57 entries are unsampled. So 77 samples skip 1540 entries, and 60 remain.
+ */
+function planSamples(offset: number, shardCount: number): { stride: number; limit: number } {
+  // This stride makes the samples about as many as the positions that remain to skip.
+  const evenStride = Math.sqrt(offset / shardCount);
+  const stride = Math.ceil(Math.max(evenStride, offset / indexLimits.pageItems));
+  const maxUnsampled = (shardCount - 1) * (stride - 1);
+  return { stride, limit: Math.floor((offset - maxUnsampled) / stride) };
 }
 
 /** Returns a shard's samples as a list to merge, each with the shard's number. */

@@ -6,6 +6,7 @@
  * (offsets.ts).
  */
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
+import { encodedStateOf } from "../requests/states.ts";
 import { queryPageAt } from "./offsets.ts";
 import { likelyShare, type MergedPage, queryPage } from "./pages.ts";
 import type { IndexHosts, PageInput } from "./requests.ts";
@@ -31,7 +32,7 @@ export class PageReader {
     const page = wastesMuch(hosts, input.limit, this.#stateBytes.get(name) ?? 0)
       ? await queryPageAt(hosts, input, 0)
       : await queryPage(hosts, input, false);
-    const bytes = page.sessions.reduce((sum, [, , , , , state]) => sum + state!.length, 0);
+    const bytes = page.sessions.reduce((sum, it) => sum + encodedStateOf(it)!.length, 0);
     this.#stateBytes.set(name, page.next === undefined ? 0 : bytes / page.sessions.length);
     return page;
   }

@@ -160,7 +160,7 @@ export function likelyShare(limit: number, fraction: number): number {
 export function digestOf(sessions: readonly ListedSession[]): string {
   if (sessions.length === 0) return "";
   const hash = createHash("sha256");
-  for (const [key, bytes, , , stateVersion, state] of sessions) {
+  for (const [key, bytes, _changedAt, _timers, stateVersion, state] of sessions) {
     hash.update(JSON.stringify([key, bytes, stateVersion])).update(state!);
   }
   return hash.digest("base64");

@@ -8,7 +8,7 @@
  * So each version of the code, called a _level_, gets a _projection_: the index as that code sees
  * it. A session keeps the entries of its stored state, and gets further ones only in the
  * projections where its values differ (projected_entries.ts). A _pass_ over all sessions finds
- * those (projector.ts).
+ * those (projector.ts). A query is answered from a _view_: a projection, or the stored states.
  */
 import { recordRows } from "../../shards/rows/row_order.ts";
 import type { Entries } from "./entries.ts";
@@ -32,7 +32,7 @@ export interface Projection extends StateLevel {
    * once this shard has also claimed the values that the pass has found.
    */
   readonly phase: "filling" | "filled" | "claimed";
-  /** The index's round in which all shards were seen to have claimed their terms. */
+  /** The index's round of claiming in which all shards were seen to have reached `claimed`. */
   readonly confirmedRound: string | undefined;
   /**
    * The key of a session whose values `migrate` changes, although `unchangedSince` says otherwise.
@@ -134,10 +134,10 @@ export function afterStart(
   const known = { source, unchangedSince };
   if (!projection.hasConverted) return known;
   const isFirstPass = projection.source === undefined && projection.phase === "filling";
-  if (!isFirstPass && projection.source?.code !== source.code) {
-    return { ...known, ...newPass("changedMigrate") };
-  }
+  const hasOtherMigrate = !isFirstPass && projection.source?.code !== source.code;
+  if (hasOtherMigrate) return { ...known, ...newPass("changedMigrate") };
   if (projection.pass === undefined) return { ...known, ...newPass("routine") };
+  // The running pass goes on, or frequent restarts would keep it from ever ending.
   return { ...known, pass: { ...projection.pass, repeats: true } };
 }
 
@@ -160,8 +160,8 @@ export function answering(index: Projected, level: StateLevel): Projection | "st
 }
 
 /**
- * Returns an earlier level's view that `unchangedSince` declares equal, so that queries need not
- * wait.
+ * Returns an earlier level's view that is declared equal, so that queries need not wait. With
+ * `unchangedSince: 2`, code of version 4 can use the view of version 2 or 3.
  */
 export function declaredEqual(
   index: Projected,
@@ -171,10 +171,11 @@ export function declaredEqual(
   if (unchangedSince === undefined) return undefined;
   if (projectionAt(index, level)?.counterexample !== undefined) return undefined;
   if (!needsProjection({ ...level, stateVersion: unchangedSince })) return "stored";
-  return index.projections.findLast((it) =>
-    it.phase !== "filling" && it.stateVersion >= unchangedSince && it.stateVersion < stateVersion &&
-    isSameLevel({ ...it, stateVersion }, level)
-  );
+  return index.projections.findLast((it) => {
+    const isDeclared = it.stateVersion >= unchangedSince && it.stateVersion < stateVersion;
+    const hasSameDefaults = isSameLevel({ ...it, stateVersion }, level);
+    return it.phase !== "filling" && isDeclared && hasSameDefaults;
+  });
 }
 
 /** True if a level's code may see other values than those of a stored state. */

@@ -62,7 +62,7 @@ export interface ProjectorDependencies {
   readonly open: OpenHosts;
   /** Few shards of the host take a step at a time, which leaves most of the time to calls. */
   readonly steps: Semaphore;
-  /** This host's `ProjectionSource.code`. */
+  /** The hash of this host's `migrate`. */
   readonly code: string;
 }
 
@@ -112,13 +112,22 @@ export class Projector {
       } catch (error) {
         const { missingSinceMs } = this.#progressOf(target);
         if (missingSinceMs === undefined) throw error;
-        const missingMs = this.#indexes.type.host.now() - missingSinceMs;
-        if (projection.source !== undefined && missingMs >= sourceMs) this.#forgetSource(target);
-        else if (missingMs >= abandonMs) this.#abandon(target);
+        this.#handleMissingCode(target, missingSinceMs);
         delayMs = Math.min(delayMs, searchMs);
       }
     }
     return delayMs;
+  }
+
+  /**
+   * No host has a projection's code. After `sourceMs`, any host of its version will do, even with
+   * another `migrate`. If there is none for `abandonMs` either, the deploy was rolled back.
+   */
+  #handleMissingCode(target: Target, missingSinceMs: number): void {
+    const missingMs = this.#indexes.type.host.now() - missingSinceMs;
+    const hasSource = target.projection.source !== undefined;
+    if (hasSource && missingMs >= sourceMs) this.#forgetSource(target);
+    else if (missingMs >= abandonMs) this.#abandon(target);
   }
 
   /** Converts the sessions that have changed up to now. Returns undefined if there are none. */
@@ -165,8 +174,8 @@ export class Projector {
     }
     const retryInMs = await this.#retryFailed(target);
     const own = levelIn(definition, index.spec);
-    const isOlder = covers(own, projection) && !isSameLevel(own, projection);
-    if (isOlder || this.#hasCodeOf(target)) return retryInMs;
+    const isOfOlderCode = covers(own, projection) && !isSameLevel(own, projection);
+    if (isOfOlderCode || this.#hasCodeOf(target)) return retryInMs;
     // An empty conversion probes whether any host still has the code.
     if (host.now() - this.#progressOf(target).answeredMs >= probeMs) {
       await this.#convert(target, []);
@@ -187,11 +196,11 @@ export class Projector {
     const states = this.#statesBehind(target, rows);
     if (states.length > 0) term.growth.checkRoom();
     await this.#convertAndRecord(target, states);
-    const now = this.#current(target)?.projection;
+    const latest = this.#current(target)?.projection;
     // A host with another `migrate` may have begun the pass again.
-    if (now?.pass?.position === from && now.source?.code === target.projection.source?.code) {
-      catalog.updateProjection(target.index, now.id, afterStep(now, next));
-    }
+    const isSamePass = latest?.pass?.position === from &&
+      latest.source?.code === target.projection.source?.code;
+    if (isSamePass) catalog.updateProjection(target.index, latest.id, afterStep(latest, next));
     await this.#indexes.term.pause();
     return true;
   }
@@ -295,6 +304,8 @@ export class Projector {
     if (counterexample !== undefined && projection.counterexample === undefined) {
       update({ counterexample });
     }
+    // A new `migrate` has given other entries than the stored ones. Those cannot be trusted until
+    // the pass has replaced them all, so the projection counts as new again.
     const isContradicted = hasOtherResult && projection.pass?.kind === "changedMigrate";
     if (isContradicted && projection.phase !== "filling") {
       update({ phase: "filling", confirmedRound: undefined });

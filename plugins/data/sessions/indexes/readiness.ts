@@ -45,9 +45,12 @@ export function obstacleTo(
     const { shard } = term.primary;
     return { reason: `is being built (shard ${shard} has read ${index.sessionsRead} sessions)` };
   }
-  if (caller.stateVersion === asStored.stateVersion) return undefined;
-  if (answering(index, caller) === undefined) {
-    if (!covers(index.spec, caller)) {
+  const wantsStoredStates = caller.stateVersion === asStored.stateVersion;
+  if (wantsStoredStates) return undefined;
+  const hasViewForCaller = answering(index, caller) !== undefined;
+  if (!hasViewForCaller) {
+    const isCallerNewerThanHosts = !covers(index.spec, caller);
+    if (isCallerNewerThanHosts) {
       return { reason: "waits for a host that has the caller's definition" };
     }
     return {
@@ -69,9 +72,12 @@ export function checkStatesFit(type: SessionType, { signature, schema }: Entries
   if (mismatchedFields.size === 0) return;
   const spec = specsOf(definition).find((it) => it.signature === signature);
   if (spec === undefined || schema !== fingerprintOf(definition.session.state).digest) return;
-  const field = [...spec.on, spec.orderBy].find((it) =>
-    it !== undefined && (mismatchedFields.has("") || mismatchedFields.has(it.split(".")[0]))
-  );
+  // The set has top-level fields, and "" if a state is wrong as a whole.
+  const isMismatched = (path: string): boolean => {
+    const [topLevelField] = path.split(".");
+    return mismatchedFields.has("") || mismatchedFields.has(topLevelField);
+  };
+  const field = [...spec.on, spec.orderBy].find((it) => it !== undefined && isMismatched(it));
   if (field === undefined) return;
   const message = `${labelOf(type.name, spec)} could miss sessions, because stored states do not ` +
     `match the changed schema in "${field}"`;

@@ -176,12 +176,12 @@ export class ShardIndexes {
     return entries;
   }
 
-  /** See `readNewestVersion`. */
+  /** Returns the highest state version that an index has seen in this shard. */
   newestVersion(index: ShardIndex): number {
     return readNewestVersion(this.term.read, index);
   }
 
-  /** See `hasDiverged`. */
+  /** True if code of a state version could miss sessions that newer code has stored. */
   hasDivergedFrom(index: ShardIndex, stateVersion: number): boolean {
     return hasDiverged(index, this.newestVersion(index), stateVersion);
   }
@@ -189,6 +189,7 @@ export class ShardIndexes {
   #raiseVersion(index: ShardIndex, version: number, rows: Row[]): void {
     if (version <= this.newestVersion(index)) return;
     const row = versionRow(index);
+    // Another session of the same log entry may have raised it already.
     const earlier = rows.findLast((it) => it.key === row)?.value;
     const isNewest = earlier === undefined || version > (decode(earlier) as number);
     if (isNewest) rows.push(writeOf(row, encode(version)));
@@ -318,9 +319,9 @@ export class ShardIndexes {
    * Queues the release of a session's former unique term, and the claim of an unclaimed new one.
    */
   #addTodos(index: ShardIndex, key: string, before: Entries, after: Entries, rows: Row[]): void {
-    if (before.terms[0] === after.terms[0]) return;
     const [lost] = before.terms;
     const [gained] = after.terms;
+    if (lost === gained) return;
     if (lost !== undefined) this.addTodo(index, lost, rows);
     if (gained === undefined || this.#hooks.isClaimed(index.spec, gained, key)) return;
     this.addTodo(index, gained, rows);

@@ -139,7 +139,7 @@ export async function fetchEntries(
   input: FetchInput,
   step: QueryStep,
 ): Promise<HostPage | null> {
-  const terms = [...new Set(input.entries.map(([, , term]) => term))];
+  const terms = [...new Set(input.entries.map(([_shard, _position, term]) => term))];
   const query = open({ ...input, terms });
   const parts = new Map(query.parts.map((it) => [it.shard, it]));
   const entries = input.entries.map(([shard, position, term]) => (

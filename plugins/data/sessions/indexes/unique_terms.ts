@@ -9,6 +9,10 @@
  *
  * The sessions remain the truth, and claims only say which shards to ask. So nothing is in doubt
  * after a crash, and a term is free as soon as its session has changed.
+ *
+ * A shard answers that a term is `taken`, `free`, or `busy`, which means undecided: ask again. A
+ * _passive_ claimant only searches for duplicates, so it overtakes and aborts nothing. During a
+ * deploy, each version of the code has its own _view_ of an index, also called a projection.
  */
 import { type Row, sessionOfRow } from "@mycnet/protocols/sessions";
 import { hasPriority } from "@mycnet/protocols/transactions";
@@ -136,8 +140,9 @@ export class UniqueTerms {
     if (holding !== "free" || attempt === undefined || attempt.state === "overtaken") {
       return holding;
     }
-    const goesFirst = !claimant.isPassive && claimant.shard < this.#indexes.term.primary.shard;
-    if (attempt.state === "granted" || !goesFirst) return "busy";
+    const claimantGoesFirst = !claimant.isPassive &&
+      claimant.shard < this.#indexes.term.primary.shard;
+    if (attempt.state === "granted" || !claimantGoesFirst) return "busy";
     this.#indexes.type.host.mark?.("unique.yielded");
     attempt.state = "overtaken";
     return "free";
@@ -145,7 +150,7 @@ export class UniqueTerms {
 
   /**
    * Returns whether this shard's sessions and transactions have a term, besides the session
-   * `ownKey`.
+   * `ownKey`. It aborts the transactions that want the term and must give way to the claimant.
    */
   holding(index: ShardIndex, term: string, claimant: Claimant, ownKey?: string): Holding {
     if (index.filled === undefined && !claimant.isPassive) return "busy";
@@ -156,14 +161,17 @@ export class UniqueTerms {
       // The transaction, if any, in which that session gives the term up.
       const leaving = staged.find((it) => it.key === key && !it.hasTerm)?.work;
       if (leaving !== undefined && leaving.id === claimant.transaction) continue;
-      // A prepared transaction may have been answered already.
+      // A prepared transaction may have committed already, so its caller may know the term as free.
       if (!leaving?.isPrepared) return "taken";
       holding = "busy";
     }
     for (const { work } of staged.filter((it) => it.hasTerm)) {
       if (work.id === claimant.transaction) return "taken";
-      if (!mayWound(claimant, work)) holding = "busy";
-      else this.#transactions.wound(work.id, "another change needed its unique value");
+      if (mayWound(claimant, work)) {
+        this.#transactions.wound(work.id, "another change needed its unique value");
+      } else {
+        holding = "busy";
+      }
     }
     return holding;
   }

@@ -105,6 +105,7 @@ export class Watchers implements Disposable {
     const feedName = `${node} ${feedId}`;
     const feed = this.#feeds.get(feedName) ?? this.#addFeed(feedName);
     const watch = feed.watches.get(id) ?? this.#addWatch(feed, input);
+    // The request of an earlier read may arrive late, and must not reset the watch.
     if (read >= watch.read) {
       watch.requests = read === watch.read ? watch.requests + 1 : 1;
       watch.read = read;
@@ -126,8 +127,7 @@ export class Watchers implements Disposable {
       const point = sortable(position);
       ofTerm.tree ??= new IntervalTree(ofTerm.watches);
       ofTerm.tree.forEachAround(point, (watch) => {
-        const { last = point, isBackward } = watch;
-        if (isBackward ? point >= last : point <= last) notify(watch);
+        if (!isBeyondPage(watch, point)) notify(watch);
       });
     }
   }
@@ -157,7 +157,7 @@ export class Watchers implements Disposable {
     }
     this.#renew(feed);
     for (const id of input.ended) this.#removeWatch(feed.watches.get(id));
-    feed.wake?.();
+    feed.wake?.(); // This ends an earlier poll that is still waiting.
     if (feed.changed.length === 0 && feed.moved.size === 0) {
       const woken = Promise.withResolvers<void>();
       using _timer = this.#host.after(pollMs, woken.resolve);
@@ -250,6 +250,12 @@ export class Watchers implements Disposable {
       if (ofIndex.size === 0) this.#terms.delete(watch.signature);
     }
   }
+}
+
+/** True if a position follows a full page, which a change there cannot affect. */
+function isBeyondPage({ last, isBackward }: Watch, point: string): boolean {
+  if (last === undefined) return false;
+  return isBackward ? point < last : point > last;
 }
 
 function notify(watch: Watch): void {

@@ -124,6 +124,6 @@ function restoreSession(
   const used = lastEvent ?? eventFloor(term.read);
   const floor = Math.max(restoreEventFloor(type.host.wallTime()), used, eventFloor(term.read));
   addSession(type, image, used, rows, floor);
-  const [, , , , , , events] = image;
+  const [_key, _stateVersion, _state, _changedAt, _usedAt, _timers, events] = image;
   if (events === undefined) rows.push({ key: eventFloorRow, value: encode(floor), due: 0 });
 }

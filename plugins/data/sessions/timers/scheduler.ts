@@ -1,12 +1,14 @@
 /**
- * Acts on a shard's due rows: fires timers, and deletes expired sessions and idempotency keys.
+ * Fires a shard's timers, and deletes its expired sessions and idempotency keys.
  *
- * Each row is stored with a due time. The scheduler sleeps until the earliest, and then handles up
- * to `maxActive` rows concurrently. A row that has to wait for long waits aside, outside that
- * limit.
+ * Each stored row has a due time: that of a session's first timer, or of the row's expiry. The
+ * scheduler sleeps until the earliest, and then handles up to `maxActive` due rows concurrently. A
+ * row with a long wait ahead _waits aside_, which means that it does not count towards that limit.
  *
- * A timer needs its key's lock and one of the type's timer slots. A suspect, which may have crashed
- * an earlier primary, also needs a slot that isolates it from other work. See timer_losses.ts.
+ * A timer needs its key's lock and a timer slot, which limits the type's running timers on a node.
+ * A _suspect_ is a timer that may have crashed an earlier primary. It also needs a suspect slot,
+ * which isolates it from other work, so that another crash shows the culprit. Each such crash is a
+ * _loss_, and a timer with too many is _parked_ until an operator retries it (timer_losses.ts).
  */
 import { decode } from "@mycnet/protocols/codec";
 import type { Principal } from "@mycnet/protocols/identity";
@@ -28,6 +30,7 @@ import {
   LazyTimer,
   parseDuration,
   parseValue,
+  partsOf,
   type RateLimitedLogger,
 } from "../../../../core/mod.ts";
 import {
@@ -96,13 +99,20 @@ export interface SchedulerDependencies {
 }
 
 /** What remains to do for a session after its lock is released. */
-interface FollowUp {
-  /** Its timer is a suspect, and has to run again in a slot with this isolation. */
-  readonly isolation?: Isolation;
-  /** Settles once a handler that has timed out is no longer blamed for a crash. */
-  readonly overrun?: Promise<void>;
+type FollowUp =
+  | { readonly kind: "nothing" }
+  /** Its timer is a suspect, and must be fired in a suspect slot with this isolation. */
+  | { readonly kind: "isolate"; readonly isolation: Isolation }
+  /** Its handler has timed out but still runs, and is blamed for a crash until `ended` settles. */
+  | { readonly kind: "awaitHandler"; readonly ended: Promise<void> }
   /** It has expired, but sessions may not be deleted for now. */
-  readonly awaitsDeletion?: boolean;
+  | { readonly kind: "awaitDeletion" };
+
+const nothing: FollowUp = { kind: "nothing" };
+
+/** A timer's input was set by newer code, and only such code can read it. */
+class NewerInputError extends TypeError {
+  readonly isNewerInput = true;
 }
 
 /** The scheduler of one shard, on its primary. It has no host timer while no row has a due time. */
@@ -191,12 +201,13 @@ export class Scheduler implements TermPart {
       if (reading !== undefined) await reading;
       const key = sessionOfRow(row);
       if (key === undefined) this.#expireResult(row);
-      let next = key === undefined ? undefined : await this.#handleSession(key);
-      using slot = next?.isolation &&
-        await this.#waitAside(suspects.acquire(next.isolation, term.primary.signal));
+      let next = key === undefined ? nothing : await this.#handleSession(key);
+      using slot = next.kind === "isolate"
+        ? await this.#waitAside(suspects.acquire(next.isolation, term.primary.signal))
+        : undefined;
       if (slot !== undefined) next = await this.#handleSession(key!, slot);
-      if (next?.overrun !== undefined) await this.#waitAside(next.overrun);
-      if (next?.awaitsDeletion) await this.#untilMayDelete();
+      if (next.kind === "awaitHandler") await this.#waitAside(next.ended);
+      if (next.kind === "awaitDeletion") await this.#untilMayDelete();
       // The row stays active until its change is committed, or the next scan would find it again.
       await term.answer(null);
     } catch (error) {
@@ -253,10 +264,16 @@ export class Scheduler implements TermPart {
     term.append({ time, rows: [row] });
   }
 
-  /** Takes a key's lock and a timer slot. It never holds one during a long wait for the other. */
+  /**
+   * Takes a key's lock, and returns a timer slot. Holding the lock while waiting for a slot would
+   * block the key's calls, and holding a slot while a key is busy would block other timers. So it
+   * takes the slot first, and gives it back if the lock does not follow within `slotGraceMs`. Once
+   * it has the lock, it takes a slot that is free at once, or else starts over.
+   */
   async #lockWithSlot(key: string): Promise<Disposable> {
     const { type, term, timerSlots } = this.#dependencies;
     await term.locks.acquire(key);
+    // Each round begins with the lock and without a slot.
     for (;;) {
       term.locks.release(key);
       using slot = new DisposableStack();
@@ -264,6 +281,7 @@ export class Scheduler implements TermPart {
       const first = term.isOpen ? firstTimer(term.recordOf(key)) : undefined;
       if (first !== undefined) {
         const method = type.methods.get(first.method);
+        // Handlers pause while the shard moves.
         if (method !== undefined) await term.handlers.hold(method, Infinity);
       }
       const turn = term.locks.acquire(key);
@@ -279,22 +297,26 @@ export class Scheduler implements TermPart {
   }
 
   /** Fires a session's first timer, deletes the session, or corrects its due time. */
-  async #handleSession(key: string, slot?: SuspectSlot): Promise<FollowUp | undefined> {
+  async #handleSession(key: string, slot?: SuspectSlot): Promise<FollowUp> {
     const { term, calls: { expiry }, runningTimers } = this.#dependencies;
-    using _slot = await this.#lockWithSlot(key);
+    using _timerSlot = await this.#lockWithSlot(key);
     try {
       // The commit proves that this node is still the primary, even if its process was paused.
       await term.answer(null);
       const record = this.#mayStart ? term.recordOf(key) : undefined;
-      if (record === undefined) return;
+      if (record === undefined) return nothing;
       const time = this.#host.wallTime();
       const timer = firstTimer(record);
       this.losses.noteParked(key, record.timers);
       const isExpired = expiry.lifetime.deletionOf(record) <= time;
       if (timer !== undefined && isDue(timer, time) && !isExpired) {
-        if (mustPark(timer)) return void this.losses.park(key, timer);
+        if (mustPark(timer)) {
+          this.losses.park(key, timer);
+          return nothing;
+        }
         const isolation = isolationOf(lossesOf(timer)?.count);
-        if (isolation !== undefined && isolation !== slot?.isolation) return { isolation };
+        const lacksSlot = isolation !== undefined && isolation !== slot?.isolation;
+        if (lacksSlot) return { kind: "isolate", isolation };
         const committed = () => term.answer(null);
         if (this.losses.mustRecord(timer)) {
           const fire = () => this.#fireRecorded(key, record, timer, slot);
@@ -302,12 +324,13 @@ export class Scheduler implements TermPart {
         }
         await runningTimers.track(() => this.#fire(key, record, timer), committed);
       } else if (isExpired) {
-        if (!this.#mayDelete) return { awaitsDeletion: true };
+        if (!this.#mayDelete) return { kind: "awaitDeletion" };
         expiry.delete(key, record);
       } else {
         // The due time is out of date, for example because `expireAfter` has been raised.
         term.append({ time, rows: [expiry.reschedule(key, record)] });
       }
+      return nothing;
     } finally {
       term.locks.release(key);
     }
@@ -315,13 +338,16 @@ export class Scheduler implements TermPart {
 
   /**
    * Fires a timer that may have crashed an earlier primary, after recording its start in the log.
+   * That record counts as a loss unless the run's outcome overwrites it, so a run without an
+   * outcome takes it back. A handler that has timed out can still crash the process, so its record
+   * is kept.
    */
   async #fireRecorded(
     key: string,
     record: SessionRecord,
     timer: StoredTimer,
     slot: SuspectSlot | undefined,
-  ): Promise<FollowUp | undefined> {
+  ): Promise<FollowUp> {
     const { losses } = this;
     let unfinished: Promise<unknown> | undefined;
     let isRunning = true;
@@ -333,63 +359,51 @@ export class Scheduler implements TermPart {
       });
     try {
       await losses.recordStart(key, timer, "running");
-      if (!this.#dependencies.term.isActive) return;
-      hasOutcome = await (slot?.run(losses.suspectOf(key, timer, () => isRunning), fire) ?? fire());
+      if (!this.#dependencies.term.isActive) return nothing;
+      const firing = slot === undefined
+        ? fire()
+        : slot.run(losses.suspectOf(key, timer, () => isRunning), fire);
+      hasOutcome = await firing === "stored";
     } finally {
       isRunning = false;
       if (!hasOutcome) losses.revokeStart(key, timer);
     }
-    if (!hasOutcome || unfinished === undefined) return;
+    if (!hasOutcome || unfinished === undefined) return nothing;
     losses.keepStart(key, timer);
-    return { overrun: losses.eraseAfter(key, timer, unfinished) };
+    return { kind: "awaitHandler", ended: losses.eraseAfter(key, timer, unfinished) };
   }
 
   /**
-   * Runs a timer's handler, and stores its changes or the timer's retry. Returns false if this node
-   * has stopped being the primary. If newer code has set the timer, and this host cannot read it,
-   * the shard moves to a newer host.
+   * Runs a timer's handler, and stores its changes or the timer's retry. The run is abandoned if
+   * this node stops being the primary. If newer code has set the timer, and this host cannot read
+   * it, the shard moves to a newer host.
    */
   async #fire(
     key: string,
     record: SessionRecord,
     stored: StoredTimer,
     onAsync?: (handler: Promise<unknown>) => void,
-  ): Promise<boolean> {
+  ): Promise<"stored" | "abandoned"> {
     const { type, term, calls, counters, log } = this.#dependencies;
     const timer = withLosses(stored, undefined);
-    const { name, method: methodName, input: encodedInput, origin } = timer;
+    const { name, method: methodName } = timer;
     const method = type.methods.get(methodName);
-    let needsNewerHost = method === undefined || type.isNewer(record);
     const others = record.timers.filter((it) => it !== stored);
     try {
       if (method === undefined) throw new TypeError(`${type.name} has no method "${methodName}"`);
-      const sent = decode(encodedInput);
-      const { version = 0, strippedFields: strippedCount, sentFields: fields } = origin ?? {};
+      const sent = decode(timer.input);
       const { retiredFields } = type.definition;
       const reader = { schema: method.input, method: method.name, retiredFields };
-      const lostField = lostFieldReason(reader, sent, fields);
+      const lostField = lostFieldReason(reader, sent, timer.origin?.sentFields);
       if (lostField !== undefined) {
-        needsNewerHost = true;
-        throw new TypeError(`the input cannot be read: ${lostField}`);
+        throw new NewerInputError(`the input cannot be read: ${lostField}`);
       }
       const parsing = Promise.resolve(parseValue(method.input, sent));
       const parsed = await term.beforeDeadline(parsing, defaultTimeoutMs, () => {
         return new CallError("deadline_exceeded", "the schema of the input did not answer");
       });
-      if (!term.isOpen) return false;
-      const isFromNewer = version > type.definition.version;
-      if (parsed.issues !== undefined) {
-        needsNewerHost ||= isFromNewer;
-        throw new TypeError(`the input does not match its schema: ${formatIssues(parsed.issues)}`);
-      }
-      const input = parsed.value;
-      // A timer of release 9 does not list its fields. It only counts those that its schema
-      // stripped.
-      const hasOnlyCount = isFromNewer && fields === undefined;
-      if (hasOnlyCount && strippedFields(decode(encodedInput), input).length !== strippedCount) {
-        needsNewerHost = true;
-        throw new TypeError(`the input has fields that need version ${version} of ${type.name}`);
-      }
+      if (!term.isOpen) return "abandoned";
+      const input = this.#checkedInput(timer, parsed);
       const subject = `${type.name}/${method.name}`;
       const where = { type: type.name, key, timer: name };
       logDroppedFields(
@@ -406,25 +420,52 @@ export class Scheduler implements TermPart {
       counters.timersFired++;
     } catch (error) {
       // A handler that was given up for a move has not failed.
-      if (!term.isOpen) return false;
+      if (!term.isOpen) return "abandoned";
+      const needsNewerHost = method === undefined || type.isNewer(record) ||
+        partsOf(error, "isNewerInput").isNewerInput === true;
       if (needsNewerHost && term.primary.requestNewerHost()) {
         throw new TypeError(`timer "${name}" waits for its shard to move to a newer host`);
       }
       const time = this.#host.wallTime();
-      const counts = !needsNewerHost && !term.isRefusal(error) && !isShortage(error);
-      const retry = this.#afterFailure(key, timer, error, counts);
+      const usesAttempt = !needsNewerHost && !term.isRefusal(error) && !isShortage(error);
+      const retry = this.#afterFailure(key, timer, error, usesAttempt);
       term.append({ time, rows: [type.write(key, { ...record, timers: [...others, ...retry] })] });
     }
-    return true;
+    return "stored";
+  }
+
+  /** Returns a timer's parsed input, unless it is invalid or has lost fields of newer code. */
+  #checkedInput(timer: StoredTimer, parsed: Awaited<ReturnType<typeof parseValue>>): unknown {
+    const { type } = this.#dependencies;
+    const { version = 0, strippedFields: strippedCount, sentFields } = timer.origin ?? {};
+    const isFromNewer = version > type.definition.version;
+    if (parsed.issues !== undefined) {
+      const message = `the input does not match its schema: ${formatIssues(parsed.issues)}`;
+      throw isFromNewer ? new NewerInputError(message) : new TypeError(message);
+    }
+    // A timer of release 9 does not list its fields. It only counts those that its schema stripped.
+    const hasOnlyCount = isFromNewer && sentFields === undefined;
+    const hasLostFields = hasOnlyCount &&
+      strippedFields(decode(timer.input), parsed.value).length !== strippedCount;
+    if (hasLostFields) {
+      const message = `the input has fields that need version ${version} of ${type.name}`;
+      throw new NewerInputError(message);
+    }
+    return parsed.value;
   }
 
   /** Reports a failed run, and returns the timer that retries it, if any. */
-  #afterFailure(key: string, timer: StoredTimer, error: unknown, counts: boolean): StoredTimer[] {
+  #afterFailure(
+    key: string,
+    timer: StoredTimer,
+    error: unknown,
+    usesAttempt: boolean,
+  ): StoredTimer[] {
     const { type, counters, log } = this.#dependencies;
     const { name, method, failures } = timer;
     const time = this.#host.wallTime();
     const delayMs = Math.ceil(backoffMs(timerBackoff, failures, this.#host.random()));
-    const retry = afterFailure(timer, time, delayMs, counts);
+    const retry = afterFailure(timer, time, delayMs, usesAttempt);
     const fields = { type: type.name, key, timer: name, failures: failures + 1 };
     counters.timersFailed++;
     if (retry.length === 0) {
