@@ -79,7 +79,11 @@ export class CallWindow {
   /** Counts a call. Returns true if enough have been sent to ask {@linkcode duePing}. */
   send(): boolean {
     this.#sent++;
-    return this.#sent - this.#pingedAt >= this.#callsPerPing;
+    const unpinged = this.#sent - this.#pingedAt;
+    // Asking costs a read of the clock, which most calls are spared while there is no limit.
+    return this.#limit === Infinity
+      ? unpinged % callsPerPing === 0
+      : unpinged >= this.#callsPerPing;
   }
 
   /** Returns the id of a ping that the caller must send now, behind its calls, if one is due. */

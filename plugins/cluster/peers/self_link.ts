@@ -33,7 +33,6 @@ import {
   sequencedMessages,
 } from "../../../core/mod.ts";
 import { IntrusiveSet, type IntrusiveSetMember } from "../../shared/collections/intrusive_set.ts";
-import { yieldToEventLoop } from "../../shared/network/input_budget.ts";
 import type { NodePeersSetup } from "./config.ts";
 import { LinkCallGate } from "./links/call_gate.ts";
 
@@ -138,7 +137,10 @@ export class SelfLink implements PeerLink {
   }
 
   async #ping(id: number): Promise<void> {
-    for (let read = 0; read < readsPerPing; read++) await yieldToEventLoop(this.#setup.host);
+    // The runtime polls the sockets before each timer. Barriers would keep it from doing so.
+    for (let read = 0; read < readsPerPing; read++) {
+      await new Promise<void>((resolve) => this.#setup.host.after(0, resolve));
+    }
     this.gate.answered(id);
   }
 
