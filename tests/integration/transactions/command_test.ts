@@ -29,7 +29,10 @@ engineTest("an operator lists a transaction in doubt and commits it", async (lab
   }
   stop.abort();
 
-  assert.match((await mycnet("transactions")).out, /in doubt +\d+ h +gone +db +the coordination/);
+  assert.match(
+    (await mycnet("transactions")).out,
+    /in doubt +\d+d( \d+[hms])? +gone +db +the coordination/,
+  );
   assert.equal(JSON.parse((await mycnet("transactions", "--json")).out).transactions[0].id, id);
   assert.match((await mycnet("transactions", "commit", id)).err, /add --yes/);
   assert.match(
