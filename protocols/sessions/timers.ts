@@ -62,8 +62,10 @@ export type TimerTuple = readonly [
   losses?: readonly [count: number, due: number, state: TimerLossCount["state"]],
 ];
 
-type PolicyTuple = readonly [everyMs: number, start: number, attempts: number];
-type OriginTuple = readonly [version: number, strippedFields: number, sentFields?: string];
+/** A timer's policy as it is encoded. */
+export type PolicyTuple = readonly [everyMs: number, start: number, attempts: number];
+/** A timer's origin as it is encoded. */
+export type OriginTuple = readonly [version: number, strippedFields: number, sentFields?: string];
 
 const originIndex = 6;
 
