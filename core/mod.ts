@@ -478,7 +478,7 @@ export {
   readTextSync,
   unquote,
 } from "./kit/text_input.ts";
-export { asUtf8, readLines, type TextLine } from "./kit/text_lines.ts";
+export { asUtf8, readLineBatches, readLines, type TextLine } from "./kit/text_lines.ts";
 export {
   backOff,
   type BackoffConfig,

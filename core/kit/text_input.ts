@@ -9,6 +9,9 @@
 import { Buffer } from "node:buffer";
 import { type ErrorCode, MycnetError } from "../kernel/errors.ts";
 
+/** The encodings of text. */
+export type Encoding = "utf-8" | "utf-16le" | "utf-16be";
+
 /** How to treat bytes that are not valid text. */
 export interface DecodeOptions {
   /** The code of the error. Default: `config_unreadable`. */
@@ -20,8 +23,19 @@ export interface DecodeOptions {
   readonly lossy?: boolean;
 }
 
+function decodersFor(fatal: boolean): Record<Encoding, TextDecoder> {
+  return {
+    "utf-8": new TextDecoder("utf-8", { fatal }),
+    "utf-16le": new TextDecoder("utf-16le", { fatal }),
+    "utf-16be": new TextDecoder("utf-16be", { fatal }),
+  };
+}
+
+/** These are shared, since making a decoder takes longer than decoding a request. */
+const decoders = { strict: decodersFor(true), lossy: decodersFor(false) };
+
 /** The encoding that a text's byte order mark names, or else UTF-8. */
-export function encodingOf(start: Uint8Array): "utf-8" | "utf-16le" | "utf-16be" {
+export function encodingOf(start: Uint8Array): Encoding {
   if (start[0] === 0xff && start[1] === 0xfe) return "utf-16le";
   if (start[0] === 0xfe && start[1] === 0xff) return "utf-16be";
   return "utf-8";
@@ -43,9 +57,9 @@ export function decodeText(bytes: Uint8Array, source: string, options: DecodeOpt
   const encoding = encodingOf(bytes);
   let text: string;
   try {
-    text = new TextDecoder(encoding, { fatal: !lossy }).decode(bytes);
+    text = decoders[lossy ? "lossy" : "strict"][encoding].decode(bytes);
   } catch {
-    const [validStart] = new TextDecoder(encoding).decode(bytes).split("\ufffd", 1);
+    const [validStart] = decoders.lossy[encoding].decode(bytes).split("\ufffd", 1);
     if (validStart.includes("\0")) throw refusal(nulProblem);
     throw refusal(`is not valid ${encoding.toUpperCase()} (line ${validStart.split("\n").length})`);
   }

@@ -15,6 +15,14 @@ export async function* readLines(
   stream: AsyncIterable<Uint8Array>,
   maxBytes: number,
 ): AsyncGenerator<TextLine> {
+  for await (const lines of readLineBatches(stream, maxBytes)) yield* lines;
+}
+
+/** Like {@linkcode readLines}, but yields the lines that each chunk completes together. */
+export async function* readLineBatches(
+  stream: AsyncIterable<Uint8Array>,
+  maxBytes: number,
+): AsyncGenerator<TextLine[]> {
   let pieces: Uint8Array[] = [];
   let bytes = 0;
   let number = 1;
@@ -37,14 +45,16 @@ export async function* readLines(
     number++;
   }
   for await (let chunk of asUtf8(stream)) {
+    const lines: TextLine[] = [];
     for (let end = chunk.indexOf(newline); end >= 0; end = chunk.indexOf(newline)) {
       add(chunk.subarray(0, end));
-      yield* finish();
+      lines.push(...finish());
       chunk = chunk.subarray(end + 1);
     }
     add(chunk);
+    yield lines;
   }
-  yield* finish();
+  yield [...finish()];
 }
 
 /**

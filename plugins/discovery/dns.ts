@@ -9,7 +9,7 @@
  * SRV targets are resolved here instead of being dialled by name, because the system resolver may
  * not know a name that the configured server knows.
  */
-import { type DnsRecord, isDnsName } from "./dns/message.ts";
+import type { DnsRecord } from "./dns/message.ts";
 import { z } from "zod";
 import {
   definePlugin,
@@ -26,7 +26,13 @@ import {
   textOf,
 } from "../../core/mod.ts";
 import { type Entry, serverSource } from "./node_source.ts";
-import { ask, parseResolvConf, searchDomains, type SystemResolver } from "./dns/resolver.ts";
+import {
+  ask,
+  isDnsName,
+  parseResolvConf,
+  searchDomains,
+  type SystemResolver,
+} from "./dns/resolver.ts";
 
 const resolvConf = "/etc/resolv.conf";
 /**

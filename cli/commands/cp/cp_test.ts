@@ -198,6 +198,8 @@ Deno.test("the progress line shows how far, how fast and how long, and only to a
     line.bytes = 3_000_000;
     tick();
     assert.match(line.text(), /^ 30% {2}3 MB of 10 MB/);
+    for (now = 4000; now < 1_000_000; now += 250) tick();
+    assert.equal(line.text(), " 30%  3 MB of 10 MB  0 B/s", "after a long stall");
   }
   assert(io.stderr.text.endsWith("\r\x1b[K"), "the line is taken away");
   {

@@ -47,7 +47,7 @@ export class ProgressLine implements Progress, Disposable {
   text(): string {
     if (this.#note !== "") return this.#note;
     const { bytes, total } = this;
-    const rate = this.#rate;
+    const rate = this.#rate && Math.round(this.#rate);
     const parts = [prettyBytes(bytes)];
     if (this.files !== undefined) {
       // The total grows during the walk, so the remaining time is unknown.
@@ -98,7 +98,7 @@ export class ProgressLine implements Progress, Disposable {
 
 /** Formats the size, duration and rate of a copy. */
 export function formatCopy(bytes: number, resumed: number, seconds: number): string {
-  const rate = seconds > 0 ? ` (${prettyBytes((bytes - resumed) / seconds)}/s)` : "";
+  const rate = seconds > 0 ? ` (${prettyBytes(Math.round((bytes - resumed) / seconds))}/s)` : "";
   const there = resumed > 0 ? `, of which ${prettyBytes(resumed)} were resumed` : "";
   return `${prettyBytes(bytes)} in ${formatTimeSpan(1000 * seconds)}${rate}${there}`;
 }

@@ -4,7 +4,8 @@ import {
   MycnetError,
   parseDuration,
   parseJsonInput,
-  readLines,
+  readLineBatches,
+  type TextLine,
   textOf,
 } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, errorOf } from "../../admin_client.ts";
@@ -76,15 +77,19 @@ async function* uploadLines(
   const encoder = new TextEncoder();
   yield encoder.encode(`${input === "" ? "null" : input}\n`);
   try {
-    for await (const line of readLines(io.stdin, maxLineBytes)) {
-      const place = `line ${line.number} of standard input`;
-      if ("problem" in line) throw new MycnetError("usage", `${place}: ${line.problem}`);
-      yield encoder.encode(`${checkJson(line.text, place)}\n`);
+    for await (const lines of readLineBatches(io.stdin, maxLineBytes)) {
+      if (lines.length > 0) yield encoder.encode(lines.map(uploadLine).join(""));
     }
   } catch (error) {
     failed.abort(error);
     throw error;
   }
+}
+
+function uploadLine(line: TextLine): string {
+  const place = `line ${line.number} of standard input`;
+  if ("problem" in line) throw new MycnetError("usage", `${place}: ${line.problem}`);
+  return `${checkJson(line.text, place)}\n`;
 }
 
 /** Validates JSON and returns it on one line, in the gateway's encoding. */

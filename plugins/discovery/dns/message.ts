@@ -81,15 +81,9 @@ const codeMask = 0xf;
 /** A larger time to live counts as zero (RFC 2181, section 8). */
 const maxTtl = 0x7fffffff;
 
-/** True for a valid DNS name: labels of 1 to 63 characters, at most 253 in total. */
-export function isDnsName(name: string): boolean {
-  return name.length <= 254 &&
-    /^([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?(\.(?=.)|\.?$))+$/i.test(name);
-}
-
 /**
  * Encodes a query, with EDNS (RFC 6891) for responses of up to 1232 bytes. The name must pass
- * {@linkcode isDnsName}.
+ * `isDnsName`.
  */
 export function encodeDnsQuestion({ id, name, type }: DnsQuestion): Uint8Array {
   const edns = { type: "OPT", name: ".", udpPayloadSize: maxPacket };

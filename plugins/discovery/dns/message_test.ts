@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { decodeDnsAnswer, type DnsQuestion, encodeDnsQuestion, isDnsName } from "./message.ts";
+import { decodeDnsAnswer, type DnsQuestion, encodeDnsQuestion } from "./message.ts";
+import { isDnsName } from "./resolver.ts";
 
 const question: DnsQuestion = { id: 0x1234, name: "_a._tcp.x.", type: "SRV" };
 

@@ -6,13 +6,7 @@
  */
 import { createSocket } from "node:dgram";
 import { isIPv6 } from "node:net";
-import {
-  decodeDnsAnswer,
-  type DnsAnswer,
-  type DnsQuestion,
-  type DnsType,
-  encodeDnsQuestion,
-} from "./message.ts";
+import type { DnsAnswer, DnsQuestion, DnsType } from "./message.ts";
 import {
   codeOf,
   formatHostPort,
@@ -28,6 +22,15 @@ const queryTimeoutMs = 2000;
 const rounds = 2;
 /** resolv.conf(5) caps `ndots` at this value. */
 const maxNdots = 15;
+
+/** Loads the message format. Its library is slow to load, and a node's start must not wait for it. */
+const messageFormat = () => import("./message.ts");
+
+/** True for a valid DNS name: labels of 1 to 63 characters, at most 253 in total. */
+export function isDnsName(name: string): boolean {
+  return name.length <= 254 &&
+    /^([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?(\.(?=.)|\.?$))+$/i.test(name);
+}
 
 /** The system's name servers and search domains. */
 export interface SystemResolver {
@@ -140,13 +143,15 @@ export async function ask(
 }
 
 /** Queries over UDP. Ignores packets that do not answer the query, since anyone can send them. */
-function overUdp(
+async function overUdp(
   { host, port }: HostPort,
   question: DnsQuestion,
   signal: AbortSignal,
 ): Promise<DnsAnswer> {
+  const { decodeDnsAnswer, encodeDnsQuestion } = await messageFormat();
+  signal.throwIfAborted();
   const socket = createSocket(isIPv6(host) ? "udp6" : "udp4");
-  return new Promise<DnsAnswer>((resolve, reject) => {
+  return await new Promise<DnsAnswer>((resolve, reject) => {
     signal.addEventListener("abort", () => reject(signal.reason), { once: true });
     socket.on("error", reject);
     socket.on("message", (bytes: Uint8Array, from) => {
@@ -163,6 +168,7 @@ async function overTcp(
   question: DnsQuestion,
   signal: AbortSignal,
 ): Promise<DnsAnswer> {
+  const { decodeDnsAnswer, encodeDnsQuestion } = await messageFormat();
   using connection = await Deno.connect({ hostname: host, port, signal });
   using _closing = onAbort(signal, () => connection.close());
   const message = encodeDnsQuestion(question);

@@ -469,7 +469,13 @@ export class Gossip implements JoiningMembership, DialOutStates {
         void this.#handlers.query(query);
       },
       keyring: () => {
-        void loadCipherFor(keyring.keys);
+        loadCipherFor(keyring.keys).catch((error) => {
+          this.#rareLog.say(
+            "error",
+            "Failed to load the cipher of a gossip key.",
+            errorFields(error),
+          );
+        });
         void keys.changed(keyring);
       },
       refused: (address, reason) =>

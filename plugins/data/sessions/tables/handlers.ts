@@ -194,7 +194,7 @@ function requireCallersCheck(
     "this update against the whole record";
   if (Draft.subjectOf(draft).call.sessionCall?.hidesRecord) {
     const remedy = "Finish the deploy, or use put.";
-    throw new CallError("unavailable", `${message}, which it may not readRecord`, { remedy });
+    throw new CallError("unavailable", `${message}, which it may not read`, { remedy });
   }
   const details: RecordToCheck = { recordToCheck: encode(before, "state"), digest };
   throw new CallError("conflict", message, { details });

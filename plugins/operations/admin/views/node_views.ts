@@ -247,7 +247,7 @@ export class NodeViews implements Views {
     return [{ node: settings.id, at: host.wallTime(), level: "warn", message, fields }];
   }
 
-  /** Handles a request from another node. Never rejects. */
+  /** Handles a request from another node. */
   async serve({ from: peer, route, body }: PeerRequest): Promise<Uint8Array> {
     if (peer.type === "hyphae") this.#refuse(peer, "may not read the views of other nodes");
     if (this.#deps.settings.type === "hyphae") {
