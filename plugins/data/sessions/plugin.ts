@@ -1,4 +1,9 @@
-/** The `sessions` plugin: hosts and calls keyed state that has one owner at a time. */
+/**
+ * The `sessions` plugin: hosts and calls keyed state that has one owner at a time.
+ *
+ * This file wires up the calling side, which every node has. The hosting side, the _server_, is in
+ * server.ts. A client node loads that on first use, and other nodes during the setup.
+ */
 import {
   type AnyTable,
   checkSessionType,
@@ -45,21 +50,26 @@ const plugin: Plugin<Sessions> = definePlugin({
   config: emptyConfig,
   async setup(scope): Promise<Sessions> {
     const { needs, host, signal } = scope;
-    const { shards: { open, hosting, keyClient }, log, identity, policy } = needs;
+    const { shards: { open: openShards, hosting, keyClient }, log, identity, policy } = needs;
+    // `hosting` is the part of the shard runtime that hosts types, and may be deferred too. As the
+    // last argument it is started first, so `hosting.current` is set when the server starts.
     const server = await deferOnClient(
       scope,
       identity.self,
       serverModule,
-      (it) => it.startServer(scope, hosting.current!),
+      (module) => module.startServer(scope, hosting.current!),
       hosting,
     );
     const admission = new QueryAdmission(host);
-    const indexes = new IndexClient({ host, log, open, admission, signal });
-    const bulk: BulkDependencies = { host, open, filterOf: declaredFilter };
-    const history = startHistoryClient(scope, open);
+    const indexes = new IndexClient({ host, log, open: openShards, admission, signal });
+    const bulk: BulkDependencies = { host, open: openShards, filterOf: declaredFilter };
+    const history = startHistoryClient(scope, openShards);
     const noteQuery = guardOnceUsed(scope, "session queries");
-    /** Notes that a program has used a query, which a restart of the plugin would interrupt. */
-    const queried = <T>(result: T): T => {
+    /**
+     * Returns `result`, and guards the plugin against reloads from now on. A query's handle is
+     * never closed, and its calls would fail during a restart.
+     */
+    const guardingReload = <T>(result: T): T => {
       noteQuery();
       return result;
     };
@@ -67,6 +77,8 @@ const plugin: Plugin<Sessions> = definePlugin({
     const provided: Sessions = {
       host(definition: SessionDefinition, handlers?: unknown, options?: HostSessionOptions) {
         validateOptions("host", options, rules.host);
+        // The server makes these checks itself. But while it is still loading, its errors would
+        // only be logged, so they are made here too, where `host` can throw them.
         if (server.current === undefined) {
           checkHandlers(definition, handlers);
           policy.demand(identity.self, "host", definition.name);
@@ -85,14 +97,14 @@ const plugin: Plugin<Sessions> = definePlugin({
         checkSessionType("sessions.all", definition);
         return sessionsOf(() => provided, definition);
       },
-      bulkOf: (definition) => queried(Promise.resolve(bulkOf(bulk, definition))),
-      historyOf: (definition) => queried(history.historyOf(definition)),
-      follow: (...args) => queried(history.follow(...args)),
+      bulkOf: (definition) => guardingReload(Promise.resolve(bulkOf(bulk, definition))),
+      historyOf: (definition) => guardingReload(history.historyOf(definition)),
+      follow: (...args) => guardingReload(history.follow(...args)),
       reshard: async (type, options) => await (await server.get()).reshard(type, options),
       session: keyClient,
       collection: (definition, partition) =>
-        queried(collectionOf(open, admission, definition, partition)),
-      query: (...args) => queried(indexes.query(...args)),
+        guardingReload(collectionOf(openShards, admission, definition, partition)),
+      query: (...args) => guardingReload(indexes.query(...args)),
     };
     return provided;
   },

@@ -12,6 +12,11 @@
  * - Claims reserve a new state's unique values, from the handler's end until the append.
  * - The `term` is this node's time as the shard's primary. `term.answer(null)` waits until all that
  *   was appended is committed, and `term.isChanging(key)` is true while a change of the key is not.
+ *
+ * A plain call goes through `call`, `#runLater` if it has to wait, `#runAndRelease`, `#runOnce`
+ * (which answers duplicates), `run` and `store`. A timer uses only `run` and `store`, and a
+ * transaction's call uses `stage`. A `turn` is the promise of a busy key's lock, and is undefined
+ * if the lock was free.
  */
 import { createHash } from "node:crypto";
 import { sameBytes } from "@mycnet/protocols/bytes";
@@ -71,6 +76,7 @@ import { decodeOutcome, encodeError, encodeResult } from "./stored_outcomes.ts";
 export const idempotencyMs: number = 10 * 60_000;
 /** Pipelined calls do not run ahead while this many bytes are uncommitted, to prevent overload. */
 const maxAheadBytes = 1024 * 1024;
+/** A running backup saves a state of this size before its handler runs. See `#saveForBackup`. */
 const largeStateBytes = 16 * 1024;
 
 /** A result whose answer waits until some rows of the outbox are delivered. */
@@ -141,7 +147,7 @@ export class Calls {
   }
 
   /** Deletes an expired session, so that a call does not revive it. It needs the key's lock. */
-  #deleteIfOver(key: string): void {
+  #deleteIfExpired(key: string): void {
     const term = this.#term;
     const record = term.recordOf(key);
     if (this.expiry.isOver(record) && !term.growth.refusesDeletions) {
@@ -173,7 +179,7 @@ export class Calls {
     // A permit covers the stored state, so that state must not be deleted under it.
     if (this.#type.expires && permit === undefined && !staging.hasChanged(recordRow(key))) {
       staging.checkLive();
-      this.#deleteIfOver(key);
+      this.#deleteIfExpired(key);
     }
     if (hasOutsideEffects(method) && term.isChanging(key)) await term.answer(null);
     staging.checkLive();
@@ -218,6 +224,7 @@ export class Calls {
   #moveEvents(key: string, staging: Staging): boolean {
     const term = this.#term;
     const { read, lostEventFloor } = term;
+    // The floor is 0 unless a recovery may have lost events, whose numbers must not be used again.
     if (lostEventFloor === 0 || staging.hasChanged(recordRow(key))) return false;
     const rows = this.#type.moveOfEvents(key, term.recordOf(key), read, lostEventFloor);
     term.write(rows);
@@ -283,6 +290,7 @@ export class Calls {
     return limited.finally(() => effects.closed = true);
   }
 
+  /** Has the indexes check a changed state, and adds the claims of its unique values. */
   #admit(invocation: Invocation, outcome: Outcome): Eventual<Outcome> {
     const { key, record: before, effects, call, transaction } = invocation;
     const { state } = outcome;
@@ -302,7 +310,7 @@ export class Calls {
     const time = this.#type.host.wallTime();
     const record = term.recordOf(key);
     const rows = this.expiry.isOver(record) ? [] : this.#type.touchOf(key, record, time);
-    if (rows.length > 0) this.#tryAppend({ time, rows });
+    if (rows.length > 0) this.#appendIfPossible({ time, rows });
     return rows.length > 0;
   }
 
@@ -331,7 +339,7 @@ export class Calls {
       if (isKeyed && !invocation.method.readOnly) {
         rows.push(keyedRow(invocation, context, encode(outcome.result, "result"), time));
       }
-      if (rows.length > 0) this.#tryAppend({ time, rows });
+      if (rows.length > 0) this.#appendIfPossible({ time, rows });
       return rows;
     }
     this.#credit.charge(invocation, rows, this.#term.read);
@@ -359,7 +367,7 @@ export class Calls {
     const { host } = this.#type;
     const arrivedMs = host.now();
     if (turn !== undefined) await this.#awaitTurn(turn, key, context.deadline());
-    if (this.#type.expires) await this.#deleteIfOverLater(key);
+    if (this.#type.expires) await this.#deleteIfExpiredOnDisk(key);
     if (context.sessionCall.permit !== undefined) await this.#renewPermit(context);
     try {
       const reading = term.prefetch(key);
@@ -387,11 +395,11 @@ export class Calls {
     return result;
   }
 
-  /** Like `#deleteIfOver`, for a record that may be on disk. It releases the lock if it throws. */
-  async #deleteIfOverLater(key: string): Promise<void> {
+  /** Like `#deleteIfExpired`, for a record that may be on disk. It releases the lock if it throws. */
+  async #deleteIfExpiredOnDisk(key: string): Promise<void> {
     try {
       await this.#term.prefetch(key);
-      this.#deleteIfOver(key);
+      this.#deleteIfExpired(key);
     } catch (error) {
       this.#term.locks.release(key);
       throw error;
@@ -408,6 +416,9 @@ export class Calls {
     if (refusal !== undefined && !isRetry) throw refusal;
   }
 
+  /**
+   * Waits for a key's lock. After the deadline it throws, and releases the lock when that comes.
+   */
   #awaitTurn(turn: Promise<void>, key: string, deadlineMs: number): Promise<void> {
     const { locks } = this.#term;
     return this.#term.beforeDeadline(turn, deadlineMs, (waitMs) => {
@@ -419,6 +430,9 @@ export class Calls {
     });
   }
 
+  /**
+   * Runs a call that has its key's lock. It releases the lock, and only then waits for the commit.
+   */
   #runAndRelease(
     method: SessionMethod,
     input: unknown,
@@ -525,7 +539,7 @@ export class Calls {
   #storeReceipt(outcome: Uint8Array | undefined, context: SessionCallContext): void {
     const time = this.#type.host.wallTime();
     if (outcome !== undefined) {
-      this.#tryAppend({ time, rows: [], receipt: receiptOf(context, outcome, time) });
+      this.#appendIfPossible({ time, rows: [], receipt: receiptOf(context, outcome, time) });
     }
   }
 
@@ -542,11 +556,14 @@ export class Calls {
         "result of its first attempt is no longer kept";
       throw new CallError("answer_gone", message);
     }
+    // No receipt means a new call, which may still repeat an earlier one's idempotency key.
     if (found !== undefined || idempotencyKey === undefined) return found;
     const stored = this.#term.read(idempotencyRow(key, idempotencyKey));
     if (stored === undefined) return undefined;
     const keyed = keyedResultOf(decode(stored));
     const { fingerprint, result, sentFingerprint, claimsDigest: claims } = keyed;
+    // Only the same client may get the result. These `claims` are a gateway client's identity, and
+    // have nothing to do with unique values.
     const { metadata, ambient: { depth } } = context;
     if (claims !== undefined && claims !== claimsDigest(metadata, depth)) {
       throw differentClaims(`${this.#type.name}/${key}`);
@@ -567,7 +584,7 @@ export class Calls {
   }
 
   /** Appends an entry for a call that changed nothing. A full disk must not fail such a call. */
-  #tryAppend(change: Change): void {
+  #appendIfPossible(change: Change): void {
     try {
       this.#term.append(change);
     } catch {
@@ -575,6 +592,7 @@ export class Calls {
     }
   }
 
+  /** Returns what tells a session's subscribers of its events or its deletion, after the commit. */
   #notifierOf(key: string, { events, lastEvent, deleted }: Effects): (() => void) | undefined {
     if (events === undefined && !deleted) return undefined;
     return () => {

@@ -199,6 +199,7 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
   get #endOfFixedLife(): number {
     const { record, lifetime } = this.#subject;
     if (lifetime.rule.from !== "creation") return Infinity;
+    // A session that is new, or was stored without `expireAfter`, starts its life now.
     return lifetime.endOf({ usedAt: record?.usedAt || this.#owner.host.wallTime() });
   }
 

@@ -8,6 +8,19 @@
  * Most steps return an `Eventual`: a plain value, or a promise if a handler or schema is
  * asynchronous. So a synchronous call costs no promise. This class neither locks a key nor appends
  * to the log.
+ *
+ * `run` first finds the state that the handler starts from:
+ *
+ * | the session                    | starts from                                             |
+ * |--------------------------------|---------------------------------------------------------|
+ * | has this `stateVersion`        | its stored bytes                                        |
+ * | has an older one               | the result of `migrate`, or `Unreadable` if that fails  |
+ * | is new, with `create`          | the result of `create`                                  |
+ * | is new, without `create`       | `noState`: reading the state throws until it is set     |
+ * | is called by a standard method | `noState`                                               |
+ *
+ * A record's `usedAt` is the time from which its expiry counts, or 0 if it was stored without
+ * `expireAfter`. A _touch_ is a write that only advances it, after a read.
  */
 import { hash } from "node:crypto";
 import { sameBytes } from "@mycnet/protocols/bytes";
@@ -168,6 +181,7 @@ export class SessionType implements ShardType {
    */
   readonly mismatchedFields: Set<string> = new Set();
   readonly #handlers: AnyHandlers;
+  /** The `stateVersion`, not the `version` of the definition. */
   readonly #version: number;
 
   /** @throws `invalid_argument` if a handler is missing. */
@@ -354,6 +368,7 @@ export class SessionType implements ShardType {
    * them.
    */
   needsOwner(record: SessionRecord, ownerOptions: string | undefined): boolean {
+    // A `usedAt` shows that some host has had `expireAfter`, even if this one has not.
     if (ownerOptions === undefined) return this.expires || record.usedAt !== 0;
     if (ownerOptions !== this.readOptions) return true;
     if (!this.expires) return false;
@@ -380,7 +395,10 @@ export class SessionType implements ShardType {
     return this.writeUntil(key, record, this.lifetime.deletionOf(record), allocate);
   }
 
-  /** Like `write`, for a session that expires at another time than this host's code says. */
+  /**
+   * Like `write`, for a session that expires at another time than this host's code says. A session
+   * with a parked timer, which waits for an operator, is also made due for a periodic check.
+   */
   writeUntil(
     key: string,
     record: SessionRecord,
@@ -399,6 +417,10 @@ export class SessionType implements ShardType {
     return andThen(later ?? created, (it) => this.#encodeState(it, "the state from create"));
   }
 
+  /**
+   * Returns a state in this host's version, or the error of `migrate` as `Unreadable`.
+   * @throws `unavailable` for a newer state.
+   */
   #migrated(
     key: string,
     { state, stateVersion }: VersionedState,
@@ -542,6 +564,7 @@ export class SessionType implements ShardType {
       checked = andThen(checked, (parsed) => {
         const sent = decode(input);
         const fields = sentFieldsOf(schema, sent);
+        // With the first version and no listed fields, a stamp would tell a reader nothing.
         if (version <= 1 && fields === undefined) return;
         const stripped = strippedFields(sent, parsed).length;
         const origin = { version, strippedFields: stripped, sentFields: fields };

@@ -16,6 +16,8 @@
  * - A _loss_ is a process that died during a callback. Each shard stores a count of them. After a
  *   few, its changes are _suspects_, and run one at a time in a slot that isolates them. After
  *   more, the shard is _parked_: it delivers nothing until an operator retries it.
+ *
+ * Shard 0 also stores what concerns the whole feed: its failure, and the announcement's losses.
  */
 import {
   backOff,
@@ -96,7 +98,12 @@ export interface FeedDependencies {
   onSetAside(key: string, cause: unknown): void;
 }
 
-/** What a failure is about: reading a shard (its number), a shard's next change, or a callback. */
+/**
+ * What a failure is about:
+ * - a shard's number: claiming or reading that shard;
+ * - a `FeedShard`: its next change, which has failed alone or is parked;
+ * - `handler`: a batch of several changes; `announcement`: `onListed` or `onResumed`.
+ */
 type Subject = number | FeedShard | "handler" | "announcement";
 
 /**
@@ -226,7 +233,9 @@ export class Feed {
     };
   }
 
-  /** Continues from the progress that a shard has stored. */
+  /**
+   * Takes a shard over, and continues from its stored progress. Another listing means a restart.
+   */
   async #claim(shard: FeedShard): Promise<void> {
     const { claims, consumer, isFromStart, knownLosses, restart } = this.#dependencies;
     const progress = await claims.progressIn(shard.number);
@@ -265,10 +274,12 @@ export class Feed {
     const page = await shards.ask(shard.number, "readChanges", input);
     // The history no longer has the changes after the cursor, or the consumer was dropped.
     if (page === null) return restart();
-    // A stopped consumer keeps polling, because the answer says when an operator has dropped it.
+    // A consumer that is stopped for missed deletions keeps polling, because the answer says when
+    // an operator has dropped it.
     if (this.#missedDeletions === "stopped") {
       this.#clearFailure(shard.number);
-      this.#report();
+      this.#reportToShardZero();
+      // Passing `maxRetries` gives the longest pause.
       return await backOff(host, retries, maxRetries, signal);
     }
     shard.unconfirmed.clear();
@@ -394,7 +405,7 @@ export class Feed {
     if (signal.aborted) return;
     losses.unwatch();
     this.#failures.delete("announcement");
-    this.#report();
+    this.#reportToShardZero();
   }
 
   get #callbackName(): "onListed" | "onResumed" {
@@ -463,6 +474,9 @@ export class Feed {
     this.#arrivals.changed(); // The batch may have ended the listing.
   }
 
+  /**
+   * Takes changes from the waiting pages, oldest first. One that must run alone is left for later.
+   */
   #nextBatch(): FeedItem[] {
     const batch: FeedItem[] = [];
     let bytes = 0;
@@ -553,6 +567,7 @@ export class Feed {
    */
   #noteFailedBatch(batch: readonly FeedItem[], error: unknown): void {
     const { host, resign } = this.#dependencies;
+    // A failed batch is not repeated from memory: its pages are dropped below, and read again.
     const { key, shard: number } = batch[0].change;
     const shard = this.shards[number];
     if (batch.length > 1) {
@@ -589,14 +604,15 @@ export class Feed {
     const isNew = !shard.setAside.has(key);
     shard.setAside.add(key, cause);
     this.#dependencies.onSetAside(key, cause);
-    if (isNew) this.#report();
+    if (isNew) this.#reportToShardZero();
   }
 
   #reinstate(shard: FeedShard, key: string, aheadTo: number | undefined): void {
     shard.reinstate(key, aheadTo);
-    this.#report();
+    this.#reportToShardZero();
   }
 
+  /** Runs the handler or the announcement. At its timeout, this node gives the consumer up. */
   async #runCallback(callback: () => unknown, onTimeout: (error: Error) => void): Promise<void> {
     const { host, consumer: { timeout = defaultTimeout }, signal, resign } = this.#dependencies;
     const timeoutMs = parseDuration(timeout);
@@ -633,22 +649,22 @@ export class Feed {
   #noteFailure(subject: Subject, error: unknown, blame?: Failure["blame"]): void {
     this.#failures.set(subject, { error, blame });
     this.#dependencies.onFailure({ error, blame });
-    this.#report();
+    this.#reportToShardZero();
   }
 
   #clearFailure(subject: Subject): void {
-    if (this.#failures.delete(subject)) this.#report();
+    if (this.#failures.delete(subject)) this.#reportToShardZero();
   }
 
   /**
    * Sends the progress and the failure to shard 0 at once. If that fails, its next read sends them.
    */
-  #report(): void {
+  #reportToShardZero(): void {
     const { shards, restart } = this.#dependencies;
     const [first] = this.shards;
     if (first.cursor === undefined) return;
-    shards.ask(0, "acknowledge", this.progressOf(first)).then((isKnown) => {
-      if (!isKnown) restart();
+    shards.ask(0, "acknowledge", this.progressOf(first)).then((canContinueListing) => {
+      if (!canContinueListing) restart();
     }, () => {});
   }
 }

@@ -10,6 +10,9 @@
  * - to _redeliver_ the keys that a replaced node may have overwritten with older states;
  * - to _set aside_ a key that keeps failing, as in a dead letter queue;
  * - to _unpark_, that is, to retry a change that has crashed too many processes (its `losses`).
+ *
+ * An _epoch_ rises each time a node takes the consumer over. A _cursor_ has the position of the
+ * last handled change, and during a listing also the last listed key, `listedKey`.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { MycnetError } from "../../../../core/mod.ts";
@@ -77,7 +80,7 @@ interface KnownConsumer {
 /** The consumers of one shard, on its primary. Writes throw as `Term.append`. */
 export class ShardConsumers {
   readonly #history: ShardHistory;
-  /** The number of each consumer's latest report, which shows if a report arrives too late. */
+  /** The number of each consumer's latest report, by which an overtaken one is ignored. */
   readonly #reports = new Map<string, ConsumerProgress["report"]>();
   readonly #known = new Map<string, KnownConsumer>();
 
@@ -114,6 +117,7 @@ export class ShardConsumers {
         remedy: "Drop unused ones with `mycnet sessions drop-consumer`.",
       });
     }
+    // The empty key comes before all others, so the listing starts at the beginning.
     const cursor = { position: committed, listedKey: "" };
     const listedAt = type.host.wallTime();
     return this.#store({
@@ -286,7 +290,10 @@ export class ShardConsumers {
     });
   }
 
-  /** @throws `lease_lost` if another node has taken the consumer over. */
+  /**
+   * Returns undefined for an unknown consumer. @throws `lease_lost` if another node has taken it
+   * over.
+   */
   #findIfOwner({ name, epoch }: ConsumerClaim): KnownConsumer | undefined {
     const known = this.#known.get(name);
     if (known === undefined || known.latest.epoch <= epoch) return known;
@@ -331,7 +338,9 @@ function tasksLeft(
   { redeliveries = [], toSetAside, toUnpark }: ConsumerTasks,
   { redelivered, setAside = [], unparked }: ConsumerProgress,
 ): ConsumerTasks {
+  // `redelivered` is the id of the last one that is done. If it is not in the list, none is.
   const doneCount = redeliveries.findIndex((it) => it.id === redelivered) + 1;
+  // A request to set a key aside is also dropped when there is no room for it.
   const isSettled = setAside.length >= maxSetAside || setAside.some((it) => it.key === toSetAside);
   return {
     redeliveries: redeliveries.slice(doneCount),

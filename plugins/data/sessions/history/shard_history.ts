@@ -4,6 +4,11 @@
  * A history that was written separately could miss a change, or hold one that never committed. So a
  * write hook adds the history's rows to the very log entry that makes the change. Each change gets
  * a position, which rises within the shard, and its session's record points to it. See rows.ts.
+ *
+ * The positions of a shard, in rising order:
+ * - `start`: changes up to it are gone for readers, because they have `expired` or were `dropped`.
+ * - `committed`: the last change that readers may see.
+ * - `#appended`: the last change that the hook has recorded.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
@@ -51,7 +56,9 @@ export interface HistorySettings {
   readonly version: number;
   /** 0 after a drop. */
   readonly retentionMs: number;
-  /** It is replaced whenever changes may have gone unrecorded. */
+  /**
+   * Replaced whenever changes may have gone unrecorded. Empty if there has never been a history.
+   */
   readonly id: string;
   /** The position up to which changes have expired. */
   readonly expired: number;
@@ -169,7 +176,7 @@ export class ShardHistory {
     this.settings = settings;
   }
 
-  /** @throws `not_found` if the shard keeps no history. */
+  /** Starts the history if this host's code declares one. @throws `not_found` if none is kept. */
   checkKept(): void {
     this.#startIfDeclared();
     if (this.isKept) return;
@@ -207,6 +214,7 @@ export class ShardHistory {
     this.onGarbage?.();
   }
 
+  /** Finds the position of the last stored change. */
   #load(): void {
     const { expired } = this.settings;
     const [last] = this.term.copy.scanBackward(changeRows(expired));

@@ -9,6 +9,14 @@
  * During a deploy, newer code may see other terms in the same state, because it migrates the state
  * first. That view of the index is a projection (projections.ts). The change claims those terms
  * too. A _level_ names such a version of the code: its state version and its defaults.
+ *
+ * One attempt to claim (`#tryClaim`):
+ * 1. Confirm that all shards have claimed the terms of this host's projection, if it needs one.
+ * 2. Wait for the other attempts of this shard at the same terms.
+ * 3. Check this shard's own entries, and then ask the other shards.
+ *
+ * A term is `free`, `taken` (a `unique_violation`) or `busy`, after which the attempt is repeated.
+ * `indexes.term` and `primaryTerm` are no such terms, but this node's time as the shard's primary.
  */
 import {
   backOff,
@@ -59,7 +67,10 @@ export class IndexAdmission implements Admission {
     return this.#declared.length > 0 || this.#indexes.catalog.active.length > 0;
   }
 
-  /** @throws `too_large`, `invalid_argument`, `unique_violation`, `unavailable`. */
+  /**
+   * Returns the promise of the change's claims, or undefined if it needs none.
+   * @throws `too_large`, `invalid_argument`, `unique_violation`, `unavailable`.
+   */
   admit(change: StateChange): Promise<Disposable> | undefined {
     const { catalog } = this.#indexes;
     if (this.#declared.some((it) => catalog.find(it.signature) === undefined)) {
@@ -153,7 +164,9 @@ export class IndexAdmission implements Admission {
         const attempt = await this.#tryClaim(change, newer, claimed, ended.signal);
         if (attempt !== "busy") {
           claims.use(attempt);
-          return newer.length === 0 ? claims.move() : this.#untilProjected(claims.move(), newer);
+          return newer.length === 0
+            ? claims.move()
+            : this.#heldUntilProjected(claims.move(), newer);
         }
         obstacle = "another change of the same value is undecided";
       } catch (error) {
@@ -216,7 +229,7 @@ export class IndexAdmission implements Admission {
   }
 
   /** Keeps the claims after the change is appended, until newer projections have its entries. */
-  #untilProjected(claims: Disposable, newer: readonly NewerTerm[]): Disposable {
+  #heldUntilProjected(claims: Disposable, newer: readonly NewerTerm[]): Disposable {
     const convert = async ({ index, projection }: NewerTerm) =>
       await this.#projector.catchUp(index, projection);
     const release = () =>
@@ -274,7 +287,7 @@ export class IndexAdmission implements Admission {
     };
   }
 
-  /** @throws `unique_violation`. */
+  /** False if a term is busy in this shard. @throws `unique_violation` if one is taken. */
   #isFreeHere(change: StateChange, wanted: readonly WantedTerm[]): boolean {
     const answers = wanted.map(({ spec, term }) => {
       const index = this.#indexes.catalog.find(spec.signature)!;
@@ -286,7 +299,9 @@ export class IndexAdmission implements Admission {
     return strongest(answers) === "free";
   }
 
-  /** @throws `unique_violation`. */
+  /**
+   * Claims the terms. False if one is busy elsewhere. @throws `unique_violation` if one is taken.
+   */
   async #isFreeElsewhere(
     change: StateChange,
     wanted: readonly WantedTerm[],

@@ -6,8 +6,15 @@
  * that.
  *
  * A loss of data or a restore makes the catalog _void_: no entry counts then, and all of its
- * indexes are built again under new ids. The folder's README defines term, level, projection, claim
- * and round.
+ * indexes are built again under new ids. The catalog notices a loss by the shard's _lineage_, a
+ * number that changes with it.
+ *
+ * - A _term_ is an encoded value of an index's fields, and a _backfill_ adds the entries of
+ *   existing sessions.
+ * - A _level_ is one version of the code: its state version and its defaults. A _projection_ is the
+ *   index as such code sees older states.
+ * - A _claim_ records, in the shard that a unique term hashes to, which shard may have the term. In
+ *   a _round_, every shard stores all its claims.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { ReadRow, Row } from "@mycnet/protocols/sessions";
@@ -101,7 +108,10 @@ export type InheritedIndex = Pick<ShardIndex, "spec" | "convertedAt">;
 /** The catalog, with its indexes in the form for memory or for its row. */
 interface CatalogOf<Index> {
   readonly version: number;
-  /** The shard's lineage when the entries were made. If it has another now, the catalog is void. */
+  /**
+   * The shard's lineage when the entries were made. If it has another now, the catalog is void.
+   * Undefined makes it void on purpose.
+   */
   readonly lineage: number | undefined;
   readonly indexes: readonly Index[];
 }
@@ -295,6 +305,7 @@ export class Catalog {
     return { ...index, hasUnordered: true, position: recordsStart, sessionsRead: 0 };
   }
 
+  /** Merges a host's declaration into an index. One that is being dropped starts from scratch. */
   #updated(index: ShardIndex, given: IndexSpec): ShardIndex {
     if (index.isDropping) return this.#create(given);
     const spec = mergeSpecs(index.spec, given);
@@ -306,6 +317,7 @@ export class Catalog {
     lineage: number | undefined,
     rows: readonly Row[] = [],
   ): void {
+    // The older version is kept while it suffices, so that release 9 can read the row.
     const version = indexes.some((it) => it.hasUnordered)
       ? formatVersions["session indexes"]
       : versionWithoutUnordered;

@@ -226,6 +226,7 @@ export class IndexClient {
 
   /**
    * Returns the pages of a live query. It ends with its signal, its calling handler, or the node.
+   * It starts to listen for those at the first `next`, so an unread watch holds nothing.
    */
   #watch(
     definition: SessionDefinition,

@@ -10,6 +10,9 @@
  *
  * When a shard moves, its new primary knows no watches. The queries are then resumed: sent in
  * batches, with a digest of their pages. Only those whose pages differ are read again.
+ *
+ * A query has two counters. Its `version` rises whenever the page may have changed, and a page is
+ * current while it has that version. `reads` numbers its reads, and is sent with each watch.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import {
@@ -48,10 +51,11 @@ const retries = { initial: 20, cap: 1000, least: 0.5 };
 /**
  * The errors after which a first page is retried. A type is `not_found` until a host has started.
  */
-const mayStart = (error: unknown): boolean => hasTrait(error, "transient", "closed", "not_found");
-/** The errors after which a later page is retried. An operator can put the further ones right. */
-const mayRecover = (error: unknown): boolean =>
-  mayStart(error) || hasTrait(error, "conflict", "corrupted");
+const isRetriedAtStart = (error: unknown): boolean =>
+  hasTrait(error, "transient", "closed", "not_found");
+/** The errors after which a later page is retried. They include two that an operator can fix. */
+const isRetriedLater = (error: unknown): boolean =>
+  isRetriedAtStart(error) || hasTrait(error, "conflict", "corrupted");
 
 /** The dependencies of {@linkcode LiveQueries}. */
 export interface LiveDependencies {
@@ -141,7 +145,7 @@ export class LiveQueries {
   ): AsyncGenerator<readonly ListedSession[]> {
     const query = this.#join(input);
     try {
-      const first = this.#latestPage(query, signal, mayStart);
+      const first = this.#latestPage(query, signal, isRetriedAtStart);
       let shown = await raceTimeout(this.#dependencies.host, timeoutMs, first, () => {
         throw query.problem ??
           new MycnetError(
@@ -152,7 +156,7 @@ export class LiveQueries {
       yield shown.sessions;
       for (;;) {
         await query.changed.until(() => query.version > shown.version, signal);
-        const page = await this.#latestPage(query, signal, mayRecover);
+        const page = await this.#latestPage(query, signal, isRetriedLater);
         const hasChanged = !haveSameStates(shown.sessions, page.sessions);
         shown = page;
         if (hasChanged) yield page.sessions;
@@ -286,11 +290,11 @@ export class LiveQueries {
    */
   #followPlacement({ all: shards, layout }: IndexHosts): Disposable {
     const routes = this.#dependencies.routes();
-    const terms = () => shards.map((it) => `${routes.owner(it)} ${routes.term(it)?.epoch}`);
-    let known = terms();
+    const owners = () => shards.map((it) => `${routes.owner(it)} ${routes.term(it)?.epoch}`);
+    let known = owners();
     return routes.onChange(() => {
       if (layoutId(layoutsOf(routes).layout) !== layout) return this.#startOver();
-      const current = terms();
+      const current = owners();
       this.#resume(shards.filter((_, at) => current[at] !== known[at]));
       known = current;
     });
@@ -401,12 +405,14 @@ export class LiveQueries {
       const input = { feed: feed.id, instance, ended: feed.ended.splice(0) };
       const notices = await hosts.askNode(feed.node, "changes", input);
       if (notices === null) return;
+      // A plain list has only the ids of changed queries.
       const { changed, moved } = Array.isArray(notices) ? { changed: notices, moved: [] } : notices;
       this.#markChanged(changed);
       this.#resume(moved);
     }
   }
 
+  /** Ends a feed. Its notices may have been lost, so the queries of its shards are resumed. */
   #close(feed: Feed): void {
     if (feed.closed.signal.aborted) return;
     feed.closed.abort();

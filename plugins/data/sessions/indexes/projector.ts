@@ -9,6 +9,9 @@
  * - with backoff after a conversion has failed, which leaves a `failed` mark.
  *
  * If this host lacks the code, it sends the states to a host that has it, the projection's source.
+ *
+ * A `code` is the hash of a host's `migrate`. A parameter `known` is a target from before a wait,
+ * which `#current` looks up again, since the catalog may have changed.
  */
 import { decode } from "@mycnet/protocols/codec";
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
@@ -102,7 +105,9 @@ export class Projector {
     this.#indexes = dependencies.indexes;
   }
 
-  /** Does some of the work on an index. Returns the delay until more is due, in ms. */
+  /**
+   * Does some of the work on an index. Returns the delay until more is due, in ms, or `Infinity`.
+   */
   async run(index: ShardIndex): Promise<number> {
     let delayMs = Infinity;
     for (const projection of index.projections) {
@@ -111,6 +116,7 @@ export class Projector {
         delayMs = Math.min(delayMs, await this.#advance(target));
       } catch (error) {
         const { missingSinceMs } = this.#progressOf(target);
+        // Only the lack of a host with the code is handled here.
         if (missingSinceMs === undefined) throw error;
         this.#handleMissingCode(target, missingSinceMs);
         delayMs = Math.min(delayMs, searchMs);
@@ -152,6 +158,7 @@ export class Projector {
   ): Promise<Places | undefined> {
     const converting = this.#convert({ index, projection }, [state]).catch(() => []);
     const [result] = await raceTimeout(this.#indexes.type.host, previewMs, converting, () => []);
+    // The conversion has failed or timed out.
     if (typeof result !== "object") return undefined;
     return entriesIn(index, decodeState(result.state), projection.stateVersion);
   }
@@ -175,6 +182,7 @@ export class Projector {
     const retryInMs = await this.#retryFailed(target);
     const own = levelIn(definition, index.spec);
     const isOfOlderCode = covers(own, projection) && !isSameLevel(own, projection);
+    // Only code that this host neither has nor has replaced can vanish in a rollback.
     if (isOfOlderCode || this.#hasCodeOf(target)) return retryInMs;
     // An empty conversion probes whether any host still has the code.
     if (host.now() - this.#progressOf(target).answeredMs >= probeMs) {
@@ -312,7 +320,7 @@ export class Projector {
     }
   }
 
-  /** @throws `unavailable` if no host has the code. */
+  /** Migrates states here, or on a host with the code. @throws `unavailable` if no host has it. */
   async #convert(target: Target, states: readonly KeyedState[]): Promise<ConvertedState[]> {
     const { type, term } = this.#indexes;
     const { open } = this.#dependencies;
@@ -346,6 +354,7 @@ export class Projector {
     this.#indexes.catalog.updateProjection(target.index, target.projection.id, change);
   }
 
+  /** Removes a projection from the catalog, because no host has its code any more. */
   #abandon(known: Target): void {
     this.#progress.delete(nameOf(known));
     const target = this.#current(known);

@@ -9,6 +9,10 @@
  * - A watch is a live query on a host. A feed is the long poll for the notices of one node's
  *   watches.
  * - A claim records, in the shard that a unique term hashes to, that some shard may have that term.
+ *
+ * A request's `signature` identifies an index by its definition. A _round_ has two meanings: for a
+ * query, one of its successive requests; for a unique index, a pass in which all shards store their
+ * claims (`startRound`, `endRound`).
  */
 import { shardOfKey } from "@mycnet/protocols/replication/keys";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
@@ -290,11 +294,8 @@ export interface IndexWrites {
   rebuild(input: { signature: string; ids: readonly string[] }): void;
 }
 
-/** All requests. */
 export type IndexRequests = IndexReads & IndexWrites;
-/** The input of a request. */
 export type IndexInput<R extends keyof IndexRequests> = RequestInput<IndexRequests[R]>;
-/** The result of a request. */
 export type IndexResult<R extends keyof IndexRequests> = RequestAnswer<IndexRequests[R]>;
 
 /** Sends requests to the hosts of one type. */

@@ -1,6 +1,11 @@
 /**
  * The handlers of the requests about indexes, on the hosts of their shards. requests.ts describes
  * each request, and defines their terms. A handler gets all the named shards that this host leads.
+ *
+ * `primary.indexes.own` is a shard's `ShardIndexes`, and `primary.term` its time as the primary:
+ * `term.answer` returns its argument once all changes so far are committed. Any other `term` is an
+ * indexed value. A handler that finds its work done, or meant for another build of the index,
+ * returns quietly, so that requests can be repeated.
  */
 import { z } from "zod";
 import { indexLimits, MycnetError, parseCompiled } from "../../../../core/mod.ts";
@@ -107,6 +112,7 @@ const indexReads: Handlers<IndexReads> = {
       const page = await readPage(onPrimaries(primaries), input, step);
       if (watched === undefined) return page;
       const isFull = page.hasMore && page.items.length === input.limit;
+      // A change beyond the end of a full page cannot alter it, and needs no notice.
       if (isFull) watched.narrow(lastPosition(page.items)!);
       return { ...page, instance: watched.instance };
     });
@@ -130,6 +136,9 @@ const indexReads: Handlers<IndexReads> = {
       const found = await Promise.all(
         terms.map((it) => claimantsOf(primary.indexes.own, index, it)),
       );
+      // "none" lets the caller skip the query, so it needs more proof than an empty list: the
+      // claims must cover the caller's level, this node must still be the primary, and no data may
+      // be lost.
       const isMiss = found.every((it) => it.length === 0);
       if (!isMiss || level === undefined || !claimsCover(primary.indexes.own, index, level)) {
         return found;
@@ -258,7 +267,6 @@ export const indexWrites: Handlers<IndexWrites> = {
     }),
 };
 
-/** All handlers. */
 export const indexHandlers: Handlers<IndexRequests> = { ...indexReads, ...indexWrites };
 
 /** Changes the catalog of each shard, and waits until that is committed. */

@@ -8,8 +8,14 @@
  *   That is the index as newer code sees it, and a conversion is the session's entries there.
  * - todos, which have a unique term claimed or released in the background (claim_updates.ts).
  *
- * rows.ts has the keys of those rows. The field `term` is not such a value, but the primary's
- * `Term`.
+ * rows.ts has the keys of those rows. Two words have a second meaning here: `this.term` is the
+ * primary's `Term`, through which rows are read and written, and `stored` entries are those of the
+ * state as it is stored, as opposed to its conversions.
+ *
+ * Say that an index is on `email`, and a session of state version 1 has `mail: "a"`, which version
+ * 2 migrates to `email: "a"`. The session is _behind_: it has no stored term, and one conversion,
+ * with the term of "a" in the projection of version 2. If version 1 changes the session, it gets a
+ * `changed` mark, and keeps that conversion until projector.ts has replaced it.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -106,9 +112,9 @@ export class ShardIndexes {
    */
   #recent: readonly Derived[] = [];
   /** The ids of the indexes that are known to have no mark of a problem. */
-  readonly #faultless = new Set<string>();
+  readonly #withoutProblems = new Set<string>();
   /** The projections that are known to have no `changed` mark. */
-  readonly #settled = new WeakSet<Projection>();
+  readonly #withoutChangedMarks = new WeakSet<Projection>();
   #stamp = 0;
 
   constructor(type: SessionType, term: Term, shared: SharedIndexState, hooks: MaintenanceHooks) {
@@ -203,7 +209,7 @@ export class ShardIndexes {
     return isBehind(stored) ? readConversions(this.term, index, key) : noConversions;
   }
 
-  /** Returns a session's places in the projection of this host's code. */
+  /** Returns a session's terms and its sort order, as this host's code sees them. */
   ownPlaces(index: ShardIndex, key: string, stored: Entries): Places {
     const conversions = this.conversionsOf(index, key, stored);
     if (conversions.length === 0) return stored;
@@ -250,7 +256,7 @@ export class ShardIndexes {
     const rows: Row[] = [];
     const watched: ChangedEntry[] = [];
     const after = { stored: before.stored, conversions };
-    this.#replace(index, key, before, after, rows);
+    this.#replaceConverted(index, key, before, after, rows);
     // A query may start to watch before this is committed, but then it also reads after that.
     for (const it of [before.stored, ...before.conversions, ...conversions]) {
       this.#findWatched(index, key, it, watched);
@@ -260,14 +266,14 @@ export class ShardIndexes {
 
   /** True if some session has changed since a projection has converted it. */
   hasChanged(index: ShardIndex, projection: Projection): boolean {
-    if (this.#settled.has(projection)) return false;
+    if (this.#withoutChangedMarks.has(projection)) return false;
     const [mark] = this.term.scan(projectionMarks(index, "changed", projection.id));
-    if (mark === undefined) this.#settled.add(projection);
+    if (mark === undefined) this.#withoutChangedMarks.add(projection);
     return mark !== undefined;
   }
 
   /** Adds the writes that replace the entries of a session with conversions. */
-  #replace(
+  #replaceConverted(
     index: ShardIndex,
     key: string,
     before: SessionEntries,
@@ -287,9 +293,10 @@ export class ShardIndexes {
     const firstRow = rows.length;
     addMarkWrites(index, key, before, after, rows);
     if (rows.length > firstRow) {
-      this.#faultless.delete(index.id);
+      this.#withoutProblems.delete(index.id);
       this.#hooks.hasWork(markMs);
     }
+    // An index without a version row is at version 1.
     if (after.stateVersion > 1) this.#raiseVersion(index, after.stateVersion, rows);
   }
 
@@ -306,7 +313,7 @@ export class ShardIndexes {
       const failed = projectionMark(index, "failed", projection.id, key);
       if (needsConversion(projection, after)) {
         rows.push(writeOf(changed, present));
-        this.#settled.delete(projection);
+        this.#withoutChangedMarks.delete(projection);
         this.#hooks.hasWork(markMs);
       } else if (needsConversion(projection, before)) {
         rows.push(writeOf(changed, undefined), writeOf(failed, undefined));
@@ -367,9 +374,9 @@ export class ShardIndexes {
 
   /** Returns the mark of the first session that an index cannot hold, committed or not. */
   firstProblem(index: ShardIndex): Row | undefined {
-    if (this.#faultless.has(index.id)) return undefined;
+    if (this.#withoutProblems.has(index.id)) return undefined;
     const [problem] = this.term.scan(rowsOfKind(index, "problem"));
-    if (problem === undefined) this.#faultless.add(index.id);
+    if (problem === undefined) this.#withoutProblems.add(index.id);
     return problem;
   }
 
@@ -379,6 +386,7 @@ export class ShardIndexes {
     const added: Row[] = [];
     const watched: ChangedEntry[] = [];
     for (const row of change.rows) {
+      // Only a record's row has a key that starts with a quote.
       const isRecord = row.key[0] === '"';
       if (isRecord) this.#maintain(row, added, watched);
     }
@@ -440,7 +448,7 @@ export class ShardIndexes {
       index.projections.some((it) => it.id === projection && needsConversion(it, after))
     );
     const old = { stored: before, conversions };
-    this.#replace(index, key, old, { stored: after, conversions: kept }, rows);
+    this.#replaceConverted(index, key, old, { stored: after, conversions: kept }, rows);
     return conversions;
   }
 

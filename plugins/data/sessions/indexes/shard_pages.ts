@@ -7,6 +7,10 @@
  *
  * A part is one shard's share of a query. A term is a queried value, and a position an entry's sort
  * key.
+ *
+ * `step` runs a function synchronously, so no shard changes during it. Two checks are easily
+ * confused: `checkUnchanged` throws if a part can no longer be queried, while `appliedOf` tells
+ * whether its shard has had any write since an earlier step.
  */
 import { recordRow, viewRecord } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
@@ -65,14 +69,14 @@ export async function readPage(
   const { parts } = query;
   const scans = scansOf(parts, input);
   // On a copy that lags, the page is read again until its sessions are current.
-  let current = query.untilCurrent();
+  let caughtUp = query.untilCurrent();
   let page: HostPage;
   do {
     page = isQuickToMerge(scans, input)
-      ? await pageInOneStep(scans, current, input, step)
-      : await pageOfTerms(scans, current, input, step);
-    current = query.untilSessionsCurrent?.(page);
-  } while (current !== undefined);
+      ? await pageInOneStep(scans, caughtUp, input, step)
+      : await pageOfTerms(scans, caughtUp, input, step);
+    caughtUp = query.untilSessionsCurrent?.(page);
+  } while (caughtUp !== undefined);
   if (input.counted === undefined || page.total !== undefined) return page;
   return { ...page, total: await countIn(parts, input.counted, step) };
 }
@@ -145,16 +149,16 @@ export async function fetchEntries(
   const entries = input.entries.map(([shard, position, term]) => (
     { part: parts.get(shard)!, position, term: terms.indexOf(term) }
   ));
-  let current = query.untilCurrent();
+  let caughtUp = query.untilCurrent();
   let page: HostPage | null;
   do {
-    await Promise.all([prefetchSessions(entries), current]);
+    await Promise.all([prefetchSessions(entries), caughtUp]);
     page = await step(() => {
       for (const part of parts.values()) checkUnchanged(part);
       return entries.every(isPresent) ? pageOf(entries, false, input) : null;
     });
-    current = page === null ? undefined : query.untilSessionsCurrent?.(page);
-  } while (current !== undefined);
+    caughtUp = page === null ? undefined : query.untilSessionsCurrent?.(page);
+  } while (caughtUp !== undefined);
   return page;
 }
 
@@ -166,13 +170,13 @@ function isQuickToMerge(scans: readonly Scan[], { terms }: ScanInput): boolean {
 }
 
 /**
- * Reads a page whose entries can be merged in one step. It reads ahead while `current` is pending,
+ * Reads a page whose entries can be merged in one step. It reads ahead while `caughtUp` is pending,
  * and merges again only if a shard has changed meanwhile.
- * @param current resolves once the shards have every change that was answered before the query.
+ * @param caughtUp resolves once the shards have every change that was answered before the query.
  */
 async function pageInOneStep(
   scans: readonly Scan[],
-  current: Promise<unknown> | undefined,
+  caughtUp: Promise<unknown> | undefined,
   input: PageInput,
   step: QueryStep,
 ): Promise<HostPage> {
@@ -182,12 +186,12 @@ async function pageInOneStep(
     return await step(() => {
       const first = mergeFirst(scans, input.limit);
       const reading = prefetchSessions(first.entries);
-      const isFinal = current === undefined && reading === undefined;
+      const isFinal = caughtUp === undefined && reading === undefined;
       const page = isFinal ? pageOf(first.entries, first.hasMore, input) : undefined;
       return { page, first, reading, applied: isFinal ? [] : parts.map(appliedOf) };
     });
   };
-  const [early] = await Promise.all([readEarly(), current]);
+  const [early] = await Promise.all([readEarly(), caughtUp]);
   if (early.page !== undefined) return early.page;
   await early.reading;
   return await step(() => {
@@ -204,12 +208,12 @@ async function pageInOneStep(
  */
 async function pageOfTerms(
   scans: readonly Scan[],
-  current: Promise<unknown> | undefined,
+  caughtUp: Promise<unknown> | undefined,
   input: PageInput,
   step: QueryStep,
 ): Promise<HostPage> {
   const parts = scans.map((it) => it.part);
-  await Promise.all([current, prefetchScans(scans, step)]);
+  await Promise.all([caughtUp, prefetchScans(scans, step)]);
   const applied = new Map(parts.map((it) => [it, appliedOf(it)]));
   const first = await collectFirst(scans, input, step);
   await prefetchSessions(first.entries);
@@ -226,6 +230,7 @@ async function pageOfTerms(
 /** Merges the shards within one step. */
 function mergeFirst(scans: readonly Scan[], limit: number): FirstEntries {
   for (const { part } of scans) checkUnchanged(part);
+  // One entry beyond the limit shows whether more follow.
   const entries = [...mergeScans(scans, limit + 1)];
   return { entries: entries.slice(0, limit), hasMore: entries.length > limit };
 }
@@ -300,6 +305,7 @@ function scansOf(parts: readonly Part[], input: Pick<ScanInput, "range" | "isBac
   return parts.map((part) => ({ part, range, isBackward: input.isBackward }));
 }
 
+/** Returns how far a part's copy has applied its log. The same number means the same entries. */
 function appliedOf(part: Part): number {
   return part.copy.applied;
 }
@@ -311,6 +317,7 @@ function prefetchSessions(entries: readonly Place[]): Promise<unknown> | undefin
   );
 }
 
+/** Reads the sessions of some entries, up to `pageBytes`. */
 function pageOf(entries: readonly Place[], hasMore: boolean, input: PageInput): HostPage {
   const items: HostPage["items"][number][] = [];
   let bytes = 0;

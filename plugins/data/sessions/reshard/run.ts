@@ -146,6 +146,7 @@ interface ReshardParts extends ReshardDependencies {
 class Resharding {
   readonly #parts: ReshardParts;
   #report: ReshardReport;
+  /** When the old shards began to freeze, and so calls to pause. */
   #closedAtMs = 0;
 
   constructor(parts: ReshardParts, checked: ReshardReport) {
@@ -168,7 +169,8 @@ class Resharding {
       const isSwitched = await layouts.settle(type, plan.generation, "switch");
       if (!isSwitched) throw cancelled(type);
     } catch (error) {
-      // A switch with an unknown outcome may have succeeded. If this fails too, the hosts cancel.
+      // A switch with an unknown outcome may have succeeded. `settle` then returns true, even for a
+      // cancel. If it fails too, the hosts cancel the plan.
       const isSwitched = await layouts.settle(type, plan.generation, "cancel").catch(() => false);
       if (!isSwitched) throw error;
     }

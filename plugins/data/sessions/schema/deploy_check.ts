@@ -12,6 +12,9 @@
  *    then records the schema as accepted, and no host checks it again.
  * 4. The last old host may stop instead of restarting. So the other hosts keep watching, and once
  *    no old host runs, the one with the lowest id does step 3.
+ *
+ * The check delays a rolling restart in two ways. It _holds_ the restart while it reads the sample,
+ * for at most `sampleMs`. It _blocks_ the deploy, without a limit, once a mismatch is known.
  */
 import {
   type Coordination,
@@ -101,7 +104,9 @@ export class DeployCheck implements Disposable {
    * passed, even after the session is corrected, since others are likely to have the same fault.
    */
   #mismatchFoundBy: "nobody" | "thisHost" | "anotherHost" = "nobody";
-  /** A rolling restart waits for the sample until this time. */
+  /**
+   * A rolling restart waits for the sample until this time. `-Infinity` once the hold has ended.
+   */
   #holdsUntilMs: number;
 
   constructor(type: SessionType, node: DeployCheckDependencies) {
@@ -284,7 +289,10 @@ export class DeployCheck implements Disposable {
     return engine;
   }
 
-  /** Retries until the type is resharded. Health already reports a lost quorum or shard. */
+  /**
+   * Retries a request after any error but a resharding. Health already reports a lost quorum or
+   * shard.
+   */
   async #retry<T>(request: () => Promise<T>): Promise<T> {
     const { host, name: type } = this.#type;
     const { signal } = this.#stopped;
@@ -306,7 +314,7 @@ function rolloutOf(own: SchemaId, otherHosts: readonly HostSchema[]): Rollout {
   };
 }
 
-/** It skips the states of a newer `stateVersion`, which say nothing about this schema. */
+/** Skips the states of a newer `stateVersion`, which say nothing about this schema. */
 async function firstMismatch(
   type: SessionType,
   sessions: readonly ListedSession[],

@@ -10,6 +10,10 @@
  *
  * The generators are `Steps`: async functions that stay synchronous unless a schema is
  * asynchronous.
+ *
+ * So `store` and `update` serve a caller with the host's layout, and `storeOlder` and `updateOlder`
+ * an older one. In both, `declared` is set if the caller has other fields than the host. records.ts
+ * decides which stored fields a write then keeps.
  */
 import { isDeepStrictEqual } from "node:util";
 import { encode } from "@mycnet/protocols/codec";
@@ -53,7 +57,7 @@ export const tableHandlers: Record<TableMethodName, StandardHandler> = {
   get(type, _input, draft) {
     const { call } = Draft.subjectOf(draft);
     const record = liveRecord(type, draft);
-    const stateVersion = layoutOfCaller(type, draft);
+    const stateVersion = stateVersionOfCaller(type, draft);
     if (record === undefined) return undefined;
     // The reads of one batch share a budget of bytes.
     const room = call.sessionCall?.room;
@@ -111,9 +115,10 @@ function writeOf(type: SessionType, draft: Draft, sent: unknown): Write {
  */
 function resultOf(type: SessionType, draft: Draft, record: unknown): unknown {
   const { sessionCall } = Draft.subjectOf(draft).call;
+  // The caller may write the record, but not read it.
   if (sessionCall?.hidesRecord) return {};
   const isWhole = callerOf(draft).digest !== undefined;
-  if (isWhole || layoutOfCaller(type, draft) < type.stateVersion) return record;
+  if (isWhole || stateVersionOfCaller(type, draft) < type.stateVersion) return record;
   // The function of an update runs in a transaction, and may copy the items of a list.
   const keepsItems = draft.method === "get" && sessionCall?.transaction !== undefined;
   return visibleRecord(type.definition.session.state, record, keepsItems);
@@ -121,7 +126,7 @@ function resultOf(type: SessionType, draft: Draft, record: unknown): unknown {
 
 function* update(type: SessionType, changes: unknown, draft: Draft): Steps<unknown> {
   const record = liveRecord(type, draft);
-  const stateVersion = layoutOfCaller(type, draft);
+  const stateVersion = stateVersionOfCaller(type, draft);
   if (record === undefined) throw noRecord(type.name, draft.key);
   const before = yield* settled(readRecord(type, draft.key, record, stateVersion));
   if (!isPlain(before)) throw hasNoFields(type, draft.key);
@@ -201,7 +206,7 @@ function requireCallersCheck(
 }
 
 /** Returns the caller's `stateVersion`. @throws `unavailable` if it is newer than this host's. */
-function layoutOfCaller(type: SessionType, draft: Draft): number {
+function stateVersionOfCaller(type: SessionType, draft: Draft): number {
   const stateVersion = Draft.subjectOf(draft).call.sessionCall?.stateVersion ?? type.stateVersion;
   if (stateVersion <= type.stateVersion) return stateVersion;
   const message = `the caller has state version ${stateVersion} of "${type.name}", but its host ` +
@@ -230,7 +235,7 @@ function readRecord(
 
 /** Assigns a whole record in the caller's layout. */
 function* store(type: SessionType, given: unknown, draft: Draft): Steps<void> {
-  const isOlder = layoutOfCaller(type, draft) < type.stateVersion;
+  const isOlder = stateVersionOfCaller(type, draft) < type.stateVersion;
   if (isOlder) return yield* storeOlder(type, given, draft);
   const write = writeOf(type, draft, given);
   const { schema, declared } = write;
@@ -242,6 +247,7 @@ function* store(type: SessionType, given: unknown, draft: Draft): Steps<void> {
   draft.state = yield* replacedRecord(write, parsed, stored);
 }
 
+/** True for a gateway client's own call, and false for one that a handler makes on its behalf. */
 function isFromGateway(draft: Draft): boolean {
   const call = Draft.subjectOf(draft).call as Partial<SessionCallContext>;
   return call.ambient?.depth === 0 && call.metadata?.client !== undefined;
@@ -251,7 +257,7 @@ function isFromGateway(draft: Draft): boolean {
 function* storeOlder(type: SessionType, given: unknown, draft: Draft): Steps<void> {
   const record = liveRecord(type, draft);
   const { schema, declared, parsedByCaller = given } = writeOf(type, draft, given);
-  if (record?.stateVersion === layoutOfCaller(type, draft)) {
+  if (record?.stateVersion === stateVersionOfCaller(type, draft)) {
     const stored = decodeState(record.state);
     const whole = declared
       ? withUnknownFields(parsedByCaller, stored, declared.pick(stored))
@@ -275,9 +281,11 @@ function* convert(
   const isParsed = callerOf(draft).parsed !== undefined;
   const { record: before } = Draft.subjectOf(draft);
   const unchanged = draft.method === "update" ? decodeState(before!.state) : undefined;
+  // The source of the unknown fields that may stay: the whole input if the caller has parsed it,
+  // and otherwise only the record that an update changes.
   const stored = isParsed ? record : unchanged;
   const migrated = yield* settled(
-    type.convert(structuredClone(record), layoutOfCaller(type, draft)),
+    type.convert(structuredClone(record), stateVersionOfCaller(type, draft)),
   );
   const parsed = yield* recordOf(parseKnown(schema, migrated));
   // As in a migration of the stored record, the unknown fields that `migrate` passes on stay.

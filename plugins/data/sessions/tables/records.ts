@@ -6,8 +6,25 @@
  * the caller's schema decides which stored fields the write replaces. The caller also supplies the
  * values of the fields that only it declares.
  *
- * The known part of a record is what the host's schema keeps of it. The rest are its unknown
- * fields.
+ * The _known_ part of a record is what the host's schema keeps of it. The rest are its _unknown_
+ * fields. For a `put` that sends only fields of its caller's schema:
+ *
+ * | a field that               | gets                                                        |
+ * |----------------------------|-------------------------------------------------------------|
+ * | both schemas declare       | the host's value if parsing changed it, else the caller's   |
+ * | only the caller's declares | the caller's value, or is removed if the caller has none    |
+ * | only the host's declares   | its stored value, or the host's default if none is stored   |
+ * | the host's schema derives  | the newly derived value                                     |
+ * | neither schema declares    | its stored value                                            |
+ *
+ * Say that `{ name: "a", tier: 2, note: "x" }` is stored, only the host declares `tier`, with the
+ * default 1, and only the caller declares `note`. The caller puts `{ name: "b", note: "y" }`:
+ * 1. The host's schema parses that to `{ name: "b", tier: 1 }`.
+ * 2. `withCallersValues` adds `note: "y"`.
+ * 3. `withoutHostsDefaults` removes `tier: 1`, which the caller has not sent.
+ * 4. `withUnknownFields` adds the stored `tier: 2`, since the write does not replace it.
+ *
+ * An `update` (`changedRecord`) treats its changed fields in the same way, and keeps the others.
  */
 import { isDeepStrictEqual } from "node:util";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -43,7 +60,7 @@ export interface Write {
   readonly schema: AnySchema;
   /** The record or the changes before parsing. A change to undefined removes its field. */
   readonly sent: unknown;
-  /** The fields of a caller with another schema. */
+  /** The fields of the caller's schema. Undefined unless that differs from the host's. */
   readonly declared?: Declared | undefined;
   /** `sent` as that schema parses it. */
   readonly parsedByCaller?: unknown;
@@ -61,9 +78,9 @@ export function* replacedRecord(write: Write, parsed: unknown, stored: unknown):
   const known = yield* settled(knownPart(schema, stored));
   if (declared === undefined) return withUnknownFields(incoming, stored, known);
   const hostInputs = declaredBy(schema, "input");
-  const replaced = withDerivedFields(declared.pick(stored), known, hostInputs);
+  const replacedPart = withDerivedFields(declared.pick(stored), known, hostInputs);
   const written = withoutHostsDefaults(incoming, sent, declared, hostInputs);
-  const filled = mutableCopy(withUnknownFields(written, stored, replaced));
+  const filled = mutableCopy(withUnknownFields(written, stored, replacedPart));
   fillDefaults(schema, filled);
   return filled;
 }
@@ -88,14 +105,19 @@ export function* changedRecord(write: Write, stored: Fields): Steps<unknown> {
   }
   // The changed fields are replaced as by a `put`. If the function of an update has copied an item
   // of a list, the copy keeps its unknown fields.
-  const callersKnown = write.declared?.pick(stored) ?? known;
-  const carry = (value: unknown, known: unknown): unknown =>
+  const knownToCaller = write.declared?.pick(stored) ?? known;
+  const restoreCopied = (value: unknown, known: unknown): unknown =>
     hasStrippedFields(whole, value) ? withCopiedFields(whole, value, stored, known) : value;
-  const forHost = carry(parsed, known);
-  const carried = callersKnown === known ? forHost : carry(forHost, callersKnown);
-  const replaced = yield* replacedRecord({ ...write, sent: whole }, carried, stored);
+  // Parsing has stripped those fields. Put back the ones unknown to the host, then those unknown to
+  // the caller. If the caller has no schema of its own, both parts are one object: one pass will
+  // do.
+  const withHostsUnknown = restoreCopied(parsed, known);
+  const withAllUnknown = knownToCaller === known
+    ? withHostsUnknown
+    : restoreCopied(withHostsUnknown, knownToCaller);
+  const asIfPut = yield* replacedRecord({ ...write, sent: whole }, withAllUnknown, stored);
   for (const name of Object.keys(changes)) {
-    if (Object.hasOwn(Object(replaced), name)) after[name] = Object(replaced)[name];
+    if (Object.hasOwn(Object(asIfPut), name)) after[name] = Object(asIfPut)[name];
     else delete after[name];
   }
   return after;
@@ -148,8 +170,8 @@ function* parseChanged(write: Write, stored: Fields): Steps<unknown> {
 
 /**
  * Merges the caller's parsed values into the host's: its defaults, its normalized values and the
- * fields that only it declares. A field that the host's schema takes in but does not output stays
- * out.
+ * fields that only it declares. A field that the host's schema takes in but does not output is
+ * _consumed_, and stays out.
  */
 function withCallersValues(
   { schema, sent, parsedByCaller }: Write,
@@ -158,6 +180,7 @@ function withCallersValues(
   if (parsedByCaller === undefined || isDeepStrictEqual(parsedByCaller, parsed)) return parsed;
   const declared = declaredBy(schema, "input").pick(sent);
   const consumed = new Set(strippedFields(declared, parsed).map((it) => it.name));
+  // Takes one value in three forms: parsed by the host, parsed by the caller, and as it was sent.
   const merge = (host: unknown, caller: unknown, raw: unknown): unknown => {
     if (!isPlain(host) || !isPlain(caller)) {
       const callers = itemsOf(caller);
@@ -166,6 +189,7 @@ function withCallersValues(
       if (raws.length === 0) {
         return raw === undefined || isDeepStrictEqual(host, raw) ? caller : host;
       }
+      // The items of a list are merged by position, so only if neither schema has moved them.
       if (callers.length !== itemsOf(host).length || !isInPlace(host, raws)) return host;
       return isInPlace(caller, raws)
         ? mapItems(host, (it, at) => merge(it, callers[at], raws[at]))

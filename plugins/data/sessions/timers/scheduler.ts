@@ -9,6 +9,9 @@
  * A _suspect_ is a timer that may have crashed an earlier primary. It also needs a suspect slot,
  * which isolates it from other work, so that another crash shows the culprit. Each such crash is a
  * _loss_, and a timer with too many is _parked_ until an operator retries it (timer_losses.ts).
+ *
+ * `#scan` finds the due rows. For a session, `#handle` calls `#handleSession`, which holds the lock
+ * and the timer slot, and calls `#fire`. Long waits happen back in `#handle`, without either.
  */
 import { decode } from "@mycnet/protocols/codec";
 import type { Principal } from "@mycnet/protocols/identity";
@@ -121,11 +124,15 @@ export class Scheduler implements TermPart {
   readonly #dependencies: SchedulerDependencies;
   readonly #host: Host;
   readonly #timer: LazyTimer;
+  /** The rows that are being handled, including those that wait aside. A scan skips them. */
   readonly #active = new Set<string>();
   /** The number of active rows that are in `#waitAside`. They hold up no other row. */
   #waiting = 0;
   #deletionPoll: Promise<void> | undefined;
-  /** The wall clock minus the monotonic one, and the monotonic time of its last jump. */
+  /**
+   * The wall clock minus the monotonic one, and the monotonic time of its last jump. `Infinity`
+   * makes the first reading count as a jump, since an earlier primary had another clock.
+   */
   #clock = { offsetMs: Infinity, sinceMs: 0 };
 
   constructor(dependencies: SchedulerDependencies) {
@@ -172,6 +179,7 @@ export class Scheduler implements TermPart {
     const time = this.#host.wallTime();
     try {
       const { keys, next } = term.copy.due(time, this.#room, this.#active);
+      // Nothing fires or expires until this host's clock has been compared with the others.
       if (keys.length > 0 && !type.isTimeKnown()) return this.scanAt(overdue);
       for (const row of keys) void this.#handle(row);
       // At the limit, the next row to finish asks for a scan.
@@ -296,7 +304,10 @@ export class Scheduler implements TermPart {
     }
   }
 
-  /** Fires a session's first timer, deletes the session, or corrects its due time. */
+  /**
+   * Fires a session's first timer, deletes the session, or corrects its due time.
+   * @param slot the suspect slot, on a second call after the first has returned `isolate`.
+   */
   async #handleSession(key: string, slot?: SuspectSlot): Promise<FollowUp> {
     const { term, calls: { expiry }, runningTimers } = this.#dependencies;
     using _timerSlot = await this.#lockWithSlot(key);
@@ -427,6 +438,7 @@ export class Scheduler implements TermPart {
         throw new TypeError(`timer "${name}" waits for its shard to move to a newer host`);
       }
       const time = this.#host.wallTime();
+      // A failure that is not the handler's fault does not count towards the timer's attempts.
       const usesAttempt = !needsNewerHost && !term.isRefusal(error) && !isShortage(error);
       const retry = this.#afterFailure(key, timer, error, usesAttempt);
       term.append({ time, rows: [type.write(key, { ...record, timers: [...others, ...retry] })] });

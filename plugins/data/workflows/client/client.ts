@@ -127,6 +127,7 @@ export function runCollection(connection: Connection, name: string): RunCollecti
     async *list(state) {
       const rule = oneOf(runStates);
       if (!rule.accepts(state)) throw invalidOption("list", `state must be ${rule.expected}`);
+      // A listing of a state that keeps gaining runs would never end, so it skips later entries.
       const bounds = isInProgress(state) ? undefined : await connection.bounds(name);
       const readPage = (after: string) =>
         connection.list(name, { state, after, limit: pageRuns }, {}, bounds);
@@ -139,6 +140,7 @@ export function runCollection(connection: Connection, name: string): RunCollecti
   };
 }
 
+/** Reads a run page by page, and starts again if it continues as new meanwhile. */
 async function readRun(connection: Connection, target: Target): Promise<RunInfo | undefined> {
   const steps: StepRecord[] = [];
   let runNumber: number | undefined;
@@ -207,6 +209,7 @@ async function sendRequest(
   }
 }
 
+/** Without a timeout, a wait has no limit. */
 function timeoutMsOf({ timeout }: WaitOptions): number {
   return timeout === undefined ? Infinity : parseDuration(timeout);
 }

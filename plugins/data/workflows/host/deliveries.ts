@@ -49,7 +49,8 @@ import { hasMessages, mentionsRun } from "./staged_ids.ts";
 import { newRunRecord, startingVersion, startRun } from "./starts.ts";
 
 /**
- * A committed signal cannot be refused. Its delivery is put off only if the inbox has this many.
+ * The inbox size at which the delivery of a committed signal is put off. It is far above the limit
+ * for direct signals, whose senders can be refused.
  */
 const maxSignals = 10 * workflowLimits.signals;
 /** How long a request waits for a run that an outbox may be starting, in ms. */
@@ -148,6 +149,7 @@ export class Deliveries {
     const { shard, store } = this.#runs;
     const isInScope = (row: PreparedRow): boolean =>
       scope === undefined ? hasMessages(row) : scope.some((id) => mentionsRun(row, id));
+    // An outbox's own delivery must not wait for the deliveries of outboxes.
     const hasSenders = (): boolean => method !== "deliver" && store.meta.hasSenders === true;
     return shard.incoming.beforeRequest(deadline, isInScope, hasSenders);
   }
@@ -182,6 +184,9 @@ export class Deliveries {
     withoutCallContext(() => this.#applyStaged());
   }
 
+  /**
+   * Applies the committed transactions' messages in order. At an error, the rest wait for a retry.
+   */
   #applyStaged(): void {
     const { store, shard, workflow } = this.#runs;
     if (shard.signal.aborted) return;
@@ -197,8 +202,8 @@ export class Deliveries {
     }
   }
 
-  /** Applies all messages together with `finish`, or none. */
-  #applyAll(messages: readonly RunMessage[], finish: () => void): void {
+  /** Applies all messages together with `markApplied`, or none. */
+  #applyAll(messages: readonly RunMessage[], markApplied: () => void): void {
     const runs = this.#runs;
     // These checks throw, before anything is changed, if a message has to wait.
     for (const { id, start, signal } of messages) {
@@ -211,7 +216,7 @@ export class Deliveries {
     }
     runs.store.atomically(() => {
       for (const message of messages) this.#apply(message);
-      finish();
+      markApplied();
     });
   }
 
@@ -223,12 +228,14 @@ export class Deliveries {
     runs.changes.changed(id);
     if (signal === undefined) return;
     const { name, value: bytes, fields } = signal;
+    // The time of sending counts against a timeout, but a sender's clock may be ahead.
     const at = Math.min(signal.at ?? Infinity, runs.store.time);
     if (run === undefined) {
       keepEarlySignal(runs, id, { name, bytes, fields, at });
       return runs.scheduleTick();
     }
     try {
+      // `#applyAll` has checked the inbox's size. This only drops a signal to a run that has ended.
       checkOpen(ref, run, Infinity);
       runs.store.addSignal(run, name, storedSignal(ref, run, signal), { at });
       runs.notify(run);

@@ -4,6 +4,14 @@
  * It registers the workflow as an engine of the shard runtime. For each shard that the node leads,
  * it opens a `ShardRuns`, and passes requests to their handlers (requests.ts). It also sums up the
  * shards' health.
+ *
+ * Health has three kinds of finding:
+ *
+ * | getter    | means                                                                     |
+ * |-----------|---------------------------------------------------------------------------|
+ * | `problem` | a shard refuses changes                                                   |
+ * | `fault`   | this node's code has newly stopped runs, which stops a rolling restart    |
+ * | `warning` | runs cannot go on for another cause, or `report` was called a moment ago  |
  */
 import { shardOfKey } from "@mycnet/protocols/replication";
 import {
@@ -69,12 +77,14 @@ export class HostedWorkflow implements WorkflowContext {
   readonly finished: WorkflowContext["finished"] = { completed: 0, failed: 0, cancelled: 0 };
   readonly hosted: Hosting;
   readonly #dependencies: HostDependencies;
+  /** The `allow` option as JSON, for comparison: all versions must have the same. */
   readonly #allow: string | undefined;
   readonly #authorizes: boolean;
   readonly #shards = new Set<ShardRuns>();
   /** Opens a shard, by its number. */
   readonly #openers = new Map<number, () => OpenShard>();
   hasWarnedOfSignals = false;
+  /** Orders the deploys of the workflow, so that a shard can move to a host with newer code. */
   #codeVersion = 0;
   #reported: { readonly problem: string; readonly untilMs: number } | undefined;
 
@@ -140,6 +150,7 @@ export class HostedWorkflow implements WorkflowContext {
     this.#versionsChanged();
   }
 
+  /** Shows a failure as the `warning` for `reportMs`. */
   report(problem: string): void {
     this.#reported = { problem, untilMs: this.parts.host.now() + reportMs };
   }
@@ -292,6 +303,7 @@ export class HostedWorkflow implements WorkflowContext {
     };
   }
 
+  /** Waits for the messages that the caller may have committed, and runs the request's handler. */
   async #answer(
     { runs, deliveries }: OpenShard,
     method: string,

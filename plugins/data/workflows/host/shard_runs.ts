@@ -12,6 +12,9 @@
  * A _blocked_ run needs other code, and a _stuck_ one an operator. A _suspect_ is work that may
  * have crashed a host, and needs one of the node's few slots. A _sweep_ follows a restore, and
  * wakes the runs whose jobs or children may no longer report their ends.
+ *
+ * Each job of a tick returns the wall-clock time at which it is next due. 0 means at once, because
+ * work is left, and `Infinity` means never. `#tickAt` takes the same values.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import {
@@ -124,7 +127,7 @@ export class ShardRuns implements RunHost {
     if (run.state === "waiting" || run.state === "running") this.wake(run);
   }
 
-  /** Schedules a tick within a minute. */
+  /** Schedules a tick within `maxSleepMs`. */
   scheduleTick(): void {
     this.#tickAt(this.store.time + maxSleepMs);
   }
@@ -139,7 +142,8 @@ export class ShardRuns implements RunHost {
   }
 
   /**
-   * A committed signal may be in a transaction that is not applied yet, or in a session's outbox.
+   * Returns for how long a committed signal may still be on its way to a run, in ms. It may be in a
+   * transaction that is not applied yet, or in a session's outbox.
    */
   lateSignalsMs(id: string): number {
     const { incoming } = this.shard;
@@ -208,6 +212,7 @@ export class ShardRuns implements RunHost {
     this.#tickAt(needsTickNow ? 0 : wakesAt ?? this.store.time + maxSleepMs);
   }
 
+  /** Blocks a run that has left `running`, after its body has broken a rule too late to be told. */
   block({ id, number }: RunRecord, reason: string): void {
     const record = this.shard.signal.aborted ? undefined : this.find(id);
     // Another number means that the run was deleted or has continued as new since.
@@ -301,6 +306,7 @@ export class ShardRuns implements RunHost {
     return this.#mayRun && !this.#isFull;
   }
 
+  /** False before the previous primary's runs are recovered, and while this node drains. */
   get #mayRun(): boolean {
     return this.#hasRecovered && !this.workflow.parts.isDraining;
   }
@@ -324,6 +330,7 @@ export class ShardRuns implements RunHost {
     return 0;
   }
 
+  /** True if `maxRunning` runs are running. `#hasRoom` also needs `#mayRun`. */
   get #isFull(): boolean {
     return this.#running.size - this.#awaitedSlots.size >= maxRunning;
   }
@@ -412,6 +419,7 @@ export class ShardRuns implements RunHost {
     return time + retryMs;
   }
 
+  /** Keeps a waiting run in memory, and evicts the oldest ones to make room. */
   #cache(run: ActiveRun): void {
     const sizeOf = (it: ActiveRun): number => it.bytes + bytesPerStep * it.steps.length;
     let bytes = this.#cached.values().reduce((sum, it) => sum + sizeOf(it), sizeOf(run));

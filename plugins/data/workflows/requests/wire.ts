@@ -2,8 +2,8 @@
  * The requests that a workflow's hosts answer: their types and their schemas.
  *
  * They are the methods of a session type with the workflow's name, and a call's key is a run's id.
- * So routing, retries and deduplication are those of session calls. {@linkcode Requests} lists
- * them.
+ * So routing, retries and deduplication are those of session calls. {@linkcode Requests} lists all
+ * but `commit` and `stage`, which exist only inside a transaction (host/hosted_workflow.ts).
  */
 import { z } from "zod";
 import {
@@ -68,7 +68,9 @@ export interface Requests {
   /** Answers when the signal has its reply or will get none, or after a while. */
   reply(request: { ticket: string }): ReplyAnswer;
   getStatus(request: unknown): { status?: unknown };
+  /** Like `signal`, but first starts the run if it does not exist. */
   signalOrStart(request: SignalRequest): { ticket: string };
+  /** Applies the starts and signals that a session's outbox has sent to the key's shard. */
   deliver(batch: RunBatch): null;
   /** Answers when the run has finished or is stuck, or after a while. */
   wait(request: null): Outcome & Pick<RunRecord, "state" | "reason">;
@@ -76,9 +78,9 @@ export interface Requests {
   execute(
     request: { input?: unknown; version: number },
   ): ReturnType<Requests["wait"]>;
-  /** Returns the run with a page of its steps. */
+  /** Returns the run with a page of its steps, and in `next` the first step of the next page. */
   get(
-    from: number,
+    firstStep: number,
   ): {
     run: EncodedRun;
     steps: StepRecord[];
@@ -107,8 +109,13 @@ export interface Requests {
   list(
     request: { state: RunState; after: string; limit: number },
   ): [position: string, run: RunHeader][];
-  /** For `bound`, see `BulkRequest`, and for `history`, `historyKeyOf`. */
+  /**
+   * Returns the shard's counts. `bound` is the last number that it has given to a run, so that a
+   * bulk request can skip later runs. `history` is an id that changes when the shard is restored.
+   * It is sent, without counts, only for the keys that ask for it (state/shard_keys.ts).
+   */
   status(request: null): Omit<WorkflowStatus, "name"> & { bound: number; history?: string };
+  /** Counts, cancels, retries, skips or deletes one page of the shard's runs. */
   bulk(request: BulkRequest): BulkPage;
 }
 
@@ -178,30 +185,35 @@ function internalMethods(): PlacedType["methods"] {
     signal: z.object({ name: signalName, value: someBytes, fields, at: count.optional() })
       .optional(),
   });
-  const write = (input: z.ZodType) => ({ input, output: z.unknown() });
-  // A `readOnly` call waits behind no other call and is not deduplicated. Those of them that change
-  // a run are idempotent.
-  const read = (input: z.ZodType) => ({ ...write(input), readOnly: true, idempotent: true });
+  const deduplicated = (input: z.ZodType) => ({ input, output: z.unknown() });
+  // `readOnly` only means that a call waits behind no other and is not deduplicated. So it also
+  // suits the requests that change a run but are idempotent, such as `execute` and `deliver`.
+  const repeatable = (input: z.ZodType) => ({
+    ...deduplicated(input),
+    readOnly: true,
+    idempotent: true,
+  });
   return {
-    wait: read(z.null()),
-    execute: read(z.object({ input: value, version })),
-    get: read(count),
-    cancel: write(z.boolean()),
-    retry: write(z.null()),
-    skip: write(z.null()),
-    delete: write(z.null()),
-    bulk: write(bulkRequest()),
-    signalOrStart: write(z.object({
+    wait: repeatable(z.null()),
+    execute: repeatable(z.object({ input: value, version })),
+    get: repeatable(count),
+    cancel: deduplicated(z.boolean()),
+    retry: deduplicated(z.null()),
+    skip: deduplicated(z.null()),
+    delete: deduplicated(z.null()),
+    bulk: deduplicated(bulkRequest()),
+    signalOrStart: deduplicated(z.object({
       name: signalName,
       value,
       start: z.object({ input: value, version }),
       wantsReply: z.boolean().optional(),
     })),
-    deliver: read(z.object({
+    deliver: repeatable(z.object({
       messages: z.array(message).max(batchLimits.messages),
+      // The sending outbox and its number for the batch, by which a repeat is ignored.
       from: z.tuple([z.hex().max(64), count]),
     })),
-    startChild: read(
+    startChild: repeatable(
       z.object({
         input: value,
         version,
@@ -211,15 +223,15 @@ function internalMethods(): PlacedType["methods"] {
         requestId,
       }),
     ),
-    childEnded: read(z.object({ parent, outcome })),
-    list: read(z.object({ state, after: text, limit: count.min(1).max(1000) })),
-    status: read(z.null()),
-    commit: write(z.object({ token: text, row: value })),
-    stage: write(message),
+    childEnded: repeatable(z.object({ parent, outcome })),
+    list: repeatable(z.object({ state, after: text, limit: count.min(1).max(1000) })),
+    status: repeatable(z.null()),
+    // These run in a transaction: the commit of a transaction step, and a start or a signal.
+    commit: deduplicated(z.object({ token: text, row: value })),
+    stage: deduplicated(message),
   };
 }
 
-/** Returns the error for an unknown id. */
 export function noSuchRun(workflow: string, id: string): CallError {
   return new CallError("not_found", `${runLabel(workflow, id)} does not exist`, {
     remedy: "Start it first. Finished runs are deleted as `keep` in defineWorkflow says.",

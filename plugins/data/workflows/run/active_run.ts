@@ -16,6 +16,13 @@
  *
  * A _turn_ is the body's execution from one outcome to its next wait. A run that cannot go on is
  * _blocked_ if it needs other code, and _stuck_ if it needs an operator.
+ *
+ * The loop's calls, from the top:
+ *
+ *   #advance      #startReplay, one more turn, #plan, or #finish once the ending is settled
+ *   #plan         stores what the last turn has done, and calls #schedule
+ *   #schedule     #runDueTasks while tasks wait, #rollBack when only undos are left
+ *   #runDueTasks  #runTask for each that is due, and #waitUntil if none has an outcome yet
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
@@ -148,7 +155,7 @@ export class ActiveRun implements TaskOwner {
   #undos: Task[] | undefined;
   #timer: Disposable | undefined;
   #isDriving = false;
-  /** True once `#learnFailedBranches` has run. */
+  /** True once the rejections that the body has left unhandled are known. */
   #knowsFailedBranches = false;
   /** Set after a crash, to find out whether this body was its cause. */
   #watch: BodyWatch | undefined;
@@ -206,6 +213,7 @@ export class ActiveRun implements TaskOwner {
     this.#host.block(this.record, reason);
   }
 
+  /** Stores a task's outcome. A step's outcome, unlike an undo's, is also queued for the body. */
   settle(task: Task, { value, error }: Outcome): void {
     const { step, progress } = task;
     progress.value = value;
@@ -220,6 +228,7 @@ export class ActiveRun implements TaskOwner {
     step.reply = undefined;
     step.isLate = error !== undefined && this.record.ending !== undefined ? true : undefined;
     this.bytes += value?.length ?? 0;
+    // For an undo, `progress` is `step.undo`.
     if (progress === step) this.#replay!.ended(step);
     this.store.saveStep(this.record, step);
     probe?.settled(this, task);
@@ -248,7 +257,9 @@ export class ActiveRun implements TaskOwner {
     this.#isDriving = false;
   }
 
-  /** Gives the body up without another replay, so nothing is undone. */
+  /**
+   * Makes a run stuck whose body keeps killing its host. It is not replayed, so nothing is undone.
+   */
   #setAside(): void {
     const { record: { id, losses }, workflow: { name, parts } } = this;
     parts.host.log.error("A workflow's body keeps killing its host, and is set aside", {
@@ -260,7 +271,6 @@ export class ActiveRun implements TaskOwner {
     this.#stopRunning("stuck", { reason: `the body has failed: ${setAsideReason(losses!)}` });
   }
 
-  /** Does the next piece of work. */
   #advance(): Next {
     const { record } = this;
     if (record.ending?.isSettled) return this.#finish(record.ending);
@@ -315,10 +325,12 @@ export class ActiveRun implements TaskOwner {
     // A new step may be a stored one under another name, which a dry run of the body finds out.
     const trial = this.#renameGuard!.review();
     if (trial !== undefined) return trial;
-    const end = record.ending === undefined ? replay.end : undefined;
-    const hasReturned = end !== undefined && end.state !== "failed";
+    // `bodyEnd` is what the body has returned or thrown. `conclusion` turns it into the run's
+    // `ending`, unless the run has one already, as after a cancellation.
+    const bodyEnd = record.ending === undefined ? replay.end : undefined;
+    const hasReturned = bodyEnd !== undefined && bodyEnd.state !== "failed";
     if (hasReturned && !this.#knowsFailedBranches) return this.#learnFailedBranches(replay);
-    const conclusion = end && endingOf(this.workflow, replay, end);
+    const conclusion = bodyEnd && endingOf(this.workflow, replay, bodyEnd);
     // Nothing of the body's last turn is stored, so that the fixed body can take that turn again.
     if (conclusion?.bug !== undefined) {
       logBug(this, conclusion.error);
@@ -464,7 +476,10 @@ export class ActiveRun implements TaskOwner {
     return hasOutcome ? "continue" : this.#waitUntil(wakesAt, time);
   }
 
-  /** Waits in memory while work is in flight, and otherwise as a stored run. */
+  /**
+   * Waits in memory while work is in flight, and otherwise as a stored run.
+   * @param wakesAt `Infinity` if no task has a time.
+   */
   #waitUntil(wakesAt: number, time: number): "pause" {
     const { parts } = this.workflow;
     if (this.#inFlight.size > 0 || this.#outcomeOrder.isWaiting) {
@@ -520,6 +535,7 @@ export class ActiveRun implements TaskOwner {
       if (!(end instanceof Promise)) return this.#endRemote(task, end);
       return this.#track(task, end.then((it) => this.#endRemote(task, it)));
     }
+    // The child has failed, but may have taken effect.
     if (reply?.isUncertain) {
       return this.#endRemote(task, { kind: "unrecorded", error: restoredError(reply.error!) });
     }
@@ -631,7 +647,10 @@ export class ActiveRun implements TaskOwner {
     });
   }
 
-  /** Leaves the state `running`, unless a task is in flight. */
+  /**
+   * Leaves the state `running`. While a task is in flight it only pauses: the task's end wakes the
+   * loop, which then decides again.
+   */
   #stopRunning(state: RunState, fields: Partial<RunRecord>): "pause" {
     if (this.#inFlight.size > 0 && !this.isClosed) return "pause";
     this.#timer?.[Symbol.dispose]();

@@ -5,6 +5,10 @@
  * A body may call them only during a _turn_: while it runs on from an outcome that the replay has
  * given it. A call at any other time could not be replayed, and blocks the run. Steps without a
  * name of their own, such as waits for signals, are numbered: `@<kind>#<count>`.
+ *
+ * The methods differ in how they report a mistake during a turn, which fails the run:
+ * - One that returns a promise goes through `guardPromise`, and returns one that never settles.
+ * - One that returns nothing (`runEffect`) or a number (`record`) throws the error too.
  */
 import { decode } from "@mycnet/protocols/codec";
 import {
@@ -144,6 +148,7 @@ class BodyCalls {
   readonly #counts = new Map<string, number>();
   readonly #effects: EffectCalls;
   readonly #waits: SignalWaits;
+  /** The number of calls outside a turn. */
   #lateCalls = 0;
 
   constructor(owner: BodyOwner, replay: Replay, effects: EffectCalls) {
@@ -201,6 +206,7 @@ class BodyCalls {
   #addStep(spec: StepSpec): Promise<unknown> {
     const { record, store } = this.#owner;
     const outcome = this.#replay.reach(spec, store.time);
+    // A run of release 9 gets plain promises, whose branches are not tracked.
     return hasOldRules(record) ? outcome : BodyPromise.ofStep(this.#replay.branches, outcome);
   }
 
@@ -242,6 +248,7 @@ class BodyCalls {
     }
   }
 
+  /** Adds the step that waits for one of some signals. Only `receive` says which one has come. */
   #awaitSignal(
     method: "signal" | "receive",
     signals: readonly string[],
@@ -258,14 +265,15 @@ class BodyCalls {
     const name = this.#nextName(`${method}:${signals[0]}`);
     const received = replay.reach({ kind: "signal", name, signals, namesSignal, dueAt }, time);
     const task = replay.reached.get(name)!;
-    const named = (signal: unknown) => signal && this.#received(task, signal as StoredSignal);
+    const named = (signal: unknown) =>
+      signal && this.#resultOfReceive(task, signal as StoredSignal);
     return this.#waits.add(task, received, () => namesSignal ? received.then(named) : received);
   }
 
   /**
    * Returns the result of `run.receive`. If the code has changed to other signals, the run blocks.
    */
-  #received({ spec, step }: Task, { name, value }: StoredSignal): unknown {
+  #resultOfReceive({ spec, step }: Task, { name, value }: StoredSignal): unknown {
     if (!spec.signals!.includes(name)) {
       this.#replay.mismatch ??=
         `"${step.name}" has received the signal "${name}", which it no longer waits for`;

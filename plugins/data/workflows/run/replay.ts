@@ -11,6 +11,10 @@
  * stops with a `mismatch`.
  *
  * A replay runs no step. active_run.ts does that, and reports each outcome with `ended`.
+ *
+ * Say that "a" and "b" run in parallel, and "b" ends first: "b" gets order 0, and "a" order 1. In a
+ * replay, both are `#undelivered` and `unreached` at first. The first turn (-1) reaches them, which
+ * makes them `#ready`. Turn 0 then delivers "b", and turn 1 "a".
  */
 import {
   microtasksEnded,
@@ -67,6 +71,7 @@ const stepErrors = new WeakMap<object, StepRecord>();
 /** Returns the indexes of the steps that have caused an error. */
 export function stepsOfError(error: unknown): number[] {
   const causes = new Set([error]);
+  // The loop also visits the errors that it adds.
   for (const it of causes) {
     const { cause, errors } = partsOf(it, "cause", "errors");
     if (causes.size >= workflowLimits.steps) continue;
@@ -379,10 +384,12 @@ export class Replay {
   }
 
   #newStep({ name, kind, dueAt }: StepSpec, startedAt: number): StepRecord {
+    // How often the name occurs in the body's source, by which renames.ts recognizes a rename.
     const literals = this.version.countLiterals(name) || undefined;
     const step = shortLived<StepRecord>({
       name,
       kind,
+      // It gets its index when the run stores it.
       index: -1,
       startedAt,
       after: this.#outcomeCount,

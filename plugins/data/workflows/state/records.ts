@@ -3,6 +3,10 @@
  *
  * A replay has to give the body its outcomes in their original order. So each outcome of a run gets
  * the next number, its step's `order`. store.ts lists the rows, and layouts.ts the stored fields.
+ *
+ * Three counters of a step are easily confused: `attempts` counts the tries of its function,
+ * `retries` an operator's commands to run it again, and `round` the changes of its idempotency key.
+ * A _loss_ is a crash of the host while a step or a body was running.
  */
 import type { RunState, StepInfo } from "../../../../core/mod.ts";
 import { lossLimits } from "../../../shared/calls/suspects.ts";

@@ -21,6 +21,10 @@
  * Each run, signal and index entry takes a `<number>` from one counter. The rows `<state>/...` are the
  * _index_ of that state. Small steps and the entries under `running/` and `completed/` are stored in
  * bundles (layouts.ts).
+ *
+ * A change takes three steps. It is _buffered_ in the table, _flushed_ to the log (`appended`), and
+ * _committed_ on all copies (`committed`). The flush comes in the next turn of the event loop, or
+ * at once if the buffer is large, but never inside `atomically`.
  */
 import {
   type Host,
@@ -50,7 +54,7 @@ import type { StoredValue } from "./sent_values.ts";
 import { WriteBacklog } from "./write_backlog.ts";
 
 /** Changes are appended early when they reach this size, so that they fit in a log entry. */
-const checkpointBytes = 512 * 1024;
+const earlyFlushBytes = 512 * 1024;
 /** The most that an error or a failed attempt takes. */
 const errorBytes = 25_000;
 /** The number of steps that are deleted at a time. */
@@ -58,7 +62,7 @@ const trashSteps = 50;
 /** Upper estimates of the parts of a run's row, in bytes. */
 const bytesPer = { idCharacter: 12, inboxEntry: 100, signalKey: 40 } as const;
 /** The wake time of a run that waits without a deadline. */
-const never = Number.MAX_SAFE_INTEGER;
+const noDeadline = Number.MAX_SAFE_INTEGER;
 
 /** The row `meta`. */
 export interface Meta {
@@ -161,7 +165,7 @@ export class RunStore {
     this.#backlog = new WriteBacklog(host, shard);
     this.#table = new Table(this.#backlog, this.#prefix, layouts);
     const time = () => this.time;
-    this.replies = new Replies(this.#table, time, () => this.#changed());
+    this.replies = new Replies(this.#table, time, () => this.#scheduleFlush());
     this.prefetcher = new RunPrefetcher(this.#table);
     this.#early = new EarlySignals(this.#table);
     this.meta = this.#table.get<Meta>("meta") ??
@@ -209,7 +213,7 @@ export class RunStore {
     if (entry === undefined) return undefined;
     const [key, id] = entry;
     const at = timeOfEntry(key);
-    return at === never ? undefined : { id, at };
+    return at === noDeadline ? undefined : { id, at };
   }
 
   /** Returns the positions and ids of a state's runs. */
@@ -227,7 +231,7 @@ export class RunStore {
 
   saveMeta(change: Partial<Meta>): void {
     this.#table.set("meta", Object.assign(this.meta, change));
-    this.#changed();
+    this.#scheduleFlush();
   }
 
   /** Stores a run in a state, and moves its index entry there. */
@@ -239,7 +243,7 @@ export class RunStore {
     run.wakesAt = undefined;
     run.reason = undefined;
     Object.assign(run, fields);
-    let at = state === "waiting" ? run.wakesAt ?? never : time;
+    let at = state === "waiting" ? run.wakesAt ?? noDeadline : time;
     // Blocked runs are tried in turn, so one that is blocked again must come last on any clock.
     if (state === "blocked") {
       meta.blockedAt = Math.max(meta.blockedAt, time);
@@ -258,18 +262,18 @@ export class RunStore {
       (ending ? sizeOf(ending) : 0) + bytesPer.inboxEntry * (inbox?.length ?? 0) +
       bytesPer.signalKey * (signalKeys?.length ?? 0);
     this.#table.set(`run/${id}`, run, bytes);
-    this.#changed();
+    this.#scheduleFlush();
   }
 
   /** Stores the step that follows a run's last one. */
   addStep({ number }: RunRecord, step: StepRecord): void {
     this.#table.create(`step/${number}.${step.index}`, step, stepBytes(step));
-    this.#changed();
+    this.#scheduleFlush();
   }
 
   saveStep({ number }: RunRecord, step: StepRecord): void {
     this.#table.set(`step/${number}.${step.index}`, step, stepBytes(step));
-    this.#changed();
+    this.#scheduleFlush();
   }
 
   addSignal(
@@ -313,7 +317,7 @@ export class RunStore {
   deleteEarlySignals(early: EarlyRow): void {
     for (const { row } of early.signals) this.#table.set(`signal/${row}`, undefined);
     this.#early.remove(early);
-    this.#changed();
+    this.#scheduleFlush();
   }
 
   /** Returns the value of a signal in an inbox. */
@@ -342,7 +346,7 @@ export class RunStore {
 
   addEvents(run: RunRecord, events: readonly Uint8Array[]): void {
     this.#table.setWithEvents(`events/${run.id}`, true, events);
-    if (run.hasEvents) return this.#changed();
+    if (run.hasEvents) return this.#scheduleFlush();
     run.hasEvents = true;
     this.save(run);
   }
@@ -375,7 +379,7 @@ export class RunStore {
 
   deleteStaged(key: string): void {
     this.#table.set(key.slice(this.#prefix.length + 1), undefined);
-    this.#changed();
+    this.#scheduleFlush();
   }
 
   /** Returns the number of an outbox's last batch. */
@@ -403,7 +407,7 @@ export class RunStore {
       this.#table.setWithEvents(`events/${run.id}`, undefined, []);
       this.#mustFlush = true;
     }
-    this.#changed();
+    this.#scheduleFlush();
   }
 
   /** Deletes some discarded steps. Returns false if there are none. */
@@ -418,12 +422,17 @@ export class RunStore {
       this.#table.set(this.commitKey({ number }, index).slice(this.#prefix.length + 1), undefined);
     }
     this.#table.remove(key);
+    // More steps may follow, so the entry returns with the next index.
     if (steps.length === trashSteps) this.#table.insert(key, [number, from + trashSteps]);
-    this.#changed();
+    this.#scheduleFlush();
     return true;
   }
 
-  /** Stores the changes of `change` together. @param context a call that must not run twice. */
+  /**
+   * Stores the changes of `change` in one log entry.
+   * @param context a call that must not run twice. The entry is then flushed at once, with the
+   * result for its retries.
+   */
   atomically<T>(change: () => T, context?: SessionCallContext): T {
     let result: T;
     const wasAtomic = this.#isInAtomicChange;
@@ -433,7 +442,7 @@ export class RunStore {
     } finally {
       this.#isInAtomicChange = wasAtomic;
     }
-    if (context === undefined) this.#changed();
+    if (context === undefined) this.#scheduleFlush();
     else this.#flush({ context, result });
     return result;
   }
@@ -472,11 +481,13 @@ export class RunStore {
     return row;
   }
 
+  /** Removes a run from the index and the counts of its present state. */
   #unlist(run: RunRecord): void {
     this.#table.remove(run.entry!);
     this.#count(run, -1);
   }
 
+  /** Adds 1 or -1 to the count of a run's state, and to that of its version if it is unfinished. */
   #count(run: RunRecord, change: number): void {
     const { counts, versions } = this.meta;
     this.#table.set("meta", this.meta);
@@ -486,8 +497,9 @@ export class RunStore {
     if (versions[run.version] === 0) delete versions[run.version];
   }
 
-  #changed(): void {
-    const isDue = this.#mustFlush || this.#table.bufferedBytes >= checkpointBytes;
+  /** Follows a change. It also flushes at once if that is due and splits no atomic change. */
+  #scheduleFlush(): void {
+    const isDue = this.#mustFlush || this.#table.bufferedBytes >= earlyFlushBytes;
     if (isDue && !this.#isInAtomicChange) this.#flush();
     if (this.#flushing === undefined) this.#flushSoon();
   }
