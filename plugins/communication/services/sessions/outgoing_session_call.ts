@@ -1,10 +1,10 @@
 /**
  * Routes one session call to the owner of its key, and retries until an answer or the deadline.
  *
- * The _owner_ is the primary of the key's shard, and changes in a failover. Every attempt has the same
- * client id and sequence number, by which any owner recognises a retry. So a call is retried whether
- * or not it may have run, and without a retry budget or a circuit breaker. It moves as soon as the
- * shard has another owner, even if the old one has not answered.
+ * The _owner_ is the primary of the key's shard, and changes in a failover. Every attempt has the
+ * same client id and sequence number, by which any owner recognises a retry. So a call is retried
+ * whether or not it may have run, and without a retry budget or a circuit breaker. It moves as soon
+ * as the shard has another owner, even if the old one has not answered.
  *
  * `review` makes every routing decision. It runs when the call's turn comes, when the routes change,
  * and after each wait (call_waits.ts). These cases depart from one attempt on the owner:
@@ -18,6 +18,14 @@
  * - A call counts its _losses_, the processes that ended while they ran it. After a few it is a
  *   _suspect_, and runs apart from other suspects. After more it is given up.
  * - A call waits at a link's _gate_ while this node has too many calls in flight to that peer.
+ *
+ * Three similar words:
+ * - A call's _turn_ comes when it is first in its lane. A suspect also needs a _suspect's turn_,
+ *   which keeps it apart from other suspects.
+ * - An _interruption_ is an attempt that ended without an answer. It is a loss only if the owner's
+ *   process may have ended.
+ * - A _retry_ follows a failed attempt, and is counted and reported. A _resend_ follows an answer
+ *   that only redirects the call, and is neither.
  */
 import { type MessageFields, messageTypes } from "@mycnet/protocols/frame";
 import {
@@ -117,12 +125,13 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   protected over = false;
   /** The call's number in its series. A subscription has another in each attempt, and 0 here. */
   protected sequence = 0;
-  /** The series that `sequence` belongs to. */
+  /** The series that `sequence` belongs to: a client id, and the numbers given out under it. */
   protected series: CallSeries | undefined;
 
   // Set by `begin`. A stream may be abandoned before that.
   protected startedAtMs = 0;
   #type!: SessionType;
+  /** Undefined for a call that needs no order, and is active at once. */
   #laneName: string | undefined;
   #deadline: Deadline | undefined;
   #onAbort: Disposable | undefined;
@@ -278,13 +287,14 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const owner = shard === undefined ? undefined : routes!.owner(shard);
     const isLost = shard !== undefined && routes!.isLost(shard);
     if (this.exchange !== undefined) {
+      // While the routes are unknown, nothing says that the attempt is on the wrong node.
       const keepsAttempt = shard === undefined || (this.#isOnRightNode(shard) && !isLost);
       if (keepsAttempt) return;
       this.#abandonAttempt(`the shard has moved away from ${this.#node}`);
       if (this.over) return;
     }
     if (this.#isNodeStopping) return this.nodeStopped();
-    if (isLost) return this.#shardLost();
+    if (isLost) return this.#waitOrFailForLostShard();
     if (this.#waits !== undefined) this.#waits.shardLostAtMs = undefined;
     const losses = this.#suspect?.losses;
     if (hasTooManyLosses(losses)) return this.#giveUpOnceConfirmed(losses!);
@@ -303,7 +313,10 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     return routes.owner(shard) === this.#node;
   }
 
-  /** Makes an attempt on the owner, or waits until the link to it takes the call. */
+  /**
+   * Makes an attempt on the owner, or waits until the link to it takes the call.
+   * @param isolation is set for a suspect, and says how far apart from others it must run.
+   */
   #routeToOwner(owner: string, isolation: Isolation | undefined): void {
     const { sessions } = this.deps;
     const { service, streaming } = this.plan.target;
@@ -449,7 +462,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   /** Sends the call in its turn, if the owner has the code for it. */
   #attempt(link: PeerLink, offer: Offer | undefined): void {
     const { method, session } = this.plan.target;
-    if (this.#attempts === 0 && session!.runsUserCode) this.#checkTimeLeft();
+    if (this.#attempts === 0 && session!.runsUserCode) this.#failIfTooLate();
     if (this.over) return;
     const body = this.body();
     if (body === undefined) return;
@@ -462,6 +475,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const fields = this.#checkFields(link, offer, body);
     if (fields !== "kept") return;
     const startsPipeline = this.#type.lane(this.#laneName)?.isOpen;
+    // The predecessor 0 means "none": this call is the first of a pipeline.
     this.#send(link, startsPipeline ? withPredecessor(body, 0) : body);
   }
 
@@ -474,6 +488,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     // The body has the input as it was when the call was made.
     const { call, input } = decodeSessionCall(body)!;
     const older = offer.described?.find((it) => it.name === method);
+    // A move helps only if its target is newer than this owner, and new enough for the caller.
     const neededVersion = Math.max(minVersion, offer.version + 1);
     const hasNewerHost = this.deps.sessions.isOffered(this.#type.name, neededVersion);
     const canAnswer = older !== undefined && offer.version >= minVersion &&
@@ -520,7 +535,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   }
 
   /** Fails a call that has waited so long in its lane that its handler could not finish in time. */
-  #checkTimeLeft(): void {
+  #failIfTooLate(): void {
     const lane = this.#type.lane(this.#laneName);
     if (lane === undefined) return;
     const { target, timeoutMs } = this.plan;
@@ -584,6 +599,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     return this.#waits;
   }
 
+  /** Calls `resume` after a backoff. `problem` goes into the error if the call times out. */
   #pause(problem: string | undefined, resume: () => void = () => this.review()): void {
     this.#askedBackups = undefined;
     this.#ensureWaits().pause(problem, resume);
@@ -619,7 +635,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     waits.enteredGate(gate, place);
   }
 
-  #shardLost(): void {
+  /** Fails the call, unless the type may restart a lost shard empty and that may still happen. */
+  #waitOrFailForLostShard(): void {
     const nowMs = this.deps.host.now();
     const waits = this.#ensureWaits();
     waits.shardLostAtMs ??= nowMs;
@@ -658,7 +675,9 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     else if (!this.over) this.#pause(failure.message);
   }
 
-  /** Sends the call again: in its turn, with its fields, or to the owner. That counts as no retry. */
+  /**
+   * Sends the call again: in its turn, with its fields, or to the owner. That counts as no retry.
+   */
   #resend(): void {
     this.exchange = undefined;
     this.#attempts--;
@@ -699,6 +718,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     });
   }
 
+  /** The handler's result has arrived. A first attempt also tells the lane how long it took. */
   response(_fields: MessageFields, body: Uint8Array): void {
     if (this.over) return;
     this.#mayHaveRun = true;
@@ -711,10 +731,12 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (!this.over) this.#finish();
   }
 
+  /** An error has arrived. Three kinds only ask for a resend. Any other fails the attempt. */
   failure(_fields: MessageFields, body: Uint8Array): void {
     if (this.over) return;
     const failure = decodeFailure(body);
     const { code, mayHaveRun, details, hadTurn } = failure;
+    // The owner has another schema of the table: see `describeFields`.
     const shown = this.plan.target.session!.table && recordToCheckIn(details);
     const needsFields = shown !== undefined ||
       (!mayHaveRun && Object(details).needsFields === true);
@@ -722,8 +744,10 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       this.describeFields(shown);
       return this.#resend();
     }
+    // The owner has refused a pipelined call before its turn there, so it is sent in its turn here.
     const wasOutOfTurn = this.#phase === "pipelined" && !mayHaveRun && !hadTurn;
     if (wasOutOfTurn) return this.#resend();
+    // A backup leaves the read to the owner.
     const isDeclined = isNotOwner(details) || (!mayHaveRun && backupFailures.includes(code));
     if (isDeclined && this.#phase === "backup") {
       this.#type.isRateLimited ||= code === "rate_limited";
@@ -747,6 +771,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     }
   }
 
+  /** The exchange has ended without an answer: it was reset, or its link was lost. */
   closed(reason: ExchangeEnd): void {
     if (this.over) return;
     const failure = failureOfReset(reason);
@@ -781,7 +806,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     }
   }
 
-  /** Fails the call from this side. */
+  /** Rejects the call with a failure that arises on this node. */
   protected fail(code: ErrorCode, message: string, cause?: unknown): void {
     const details = this.#waits?.awaitsNewerHost ? { reason: "awaits_newer_host" } : undefined;
     this.reject({ code, message, mayHaveRun: this.exchange !== undefined, details }, cause);
@@ -836,7 +861,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.fail(code, `${message} (shard ${shard ?? "unknown"}: ${copies})`);
   }
 
-  /** Fails the call. */
+  /** Ends the call with a failure from either side, and adds the call's name and node to it. */
   protected reject(failure: Failure, cause?: unknown): void {
     if (this.over) return;
     const { route, service, method, session } = this.plan.target;

@@ -32,9 +32,13 @@ export class UnarySessionCall extends OutgoingSessionCall {
   #body: Uint8Array;
   /**
    * Whether the body describes the fields of the caller's table, which a host with another schema
-   * asks for. While an asynchronous schema is "parsing" the input, no attempt is made.
+   * asks for:
+   * - `absent`: no host has asked.
+   * - `wanted`: the next `body()` adds them.
+   * - `parsing`: an asynchronous schema is reading the input, and no attempt is made meanwhile.
+   * - `sent`: the body has them. A new record to check makes them `wanted` again.
    */
-  #fields: "absent" | "wanted" | "parsing" | "sent" = "absent";
+  #fieldsPhase: "absent" | "wanted" | "parsing" | "sent" = "absent";
   /** The record that the owner of a table has last shown for a check. */
   #recordToCheck: RecordToCheck | undefined;
   #resolve!: (value: unknown) => void;
@@ -55,19 +59,20 @@ export class UnarySessionCall extends OutgoingSessionCall {
       this.#resolve = resolve;
       this.#reject = reject;
     });
-    if (plan.target.session!.table?.describesFields) this.#fields = "wanted";
+    if (plan.target.session!.table?.describesFields) this.#fieldsPhase = "wanted";
     this.begin();
   }
 
   protected override body(): Uint8Array | undefined {
-    if (this.#fields === "wanted") this.#addFields();
-    return this.#fields === "parsing" ? undefined : this.#body;
+    if (this.#fieldsPhase === "wanted") this.#addFields();
+    return this.#fieldsPhase === "parsing" ? undefined : this.#body;
   }
 
   protected override describeFields(shown: RecordToCheck | undefined): void {
+    // This is shared, so later calls to the table describe their fields from the start.
     this.plan.target.session!.table!.describesFields = true;
     this.#recordToCheck = shown ?? this.#recordToCheck;
-    if (this.#fields === "absent" || shown !== undefined) this.#fields = "wanted";
+    if (this.#fieldsPhase === "absent" || shown !== undefined) this.#fieldsPhase = "wanted";
   }
 
   /**
@@ -75,11 +80,11 @@ export class UnarySessionCall extends OutgoingSessionCall {
    * call keeps its place in its lane meanwhile.
    */
   #addFields(): void {
-    this.#fields = "parsing";
+    this.#fieldsPhase = "parsing";
     const { call, input } = decodeSessionCall(this.#body)!;
     const add = (tableCaller: TableCaller): void => {
       this.#body = encodeSessionCall({ ...call, tableCaller }, input);
-      this.#fields = "sent";
+      this.#fieldsPhase = "sent";
     };
     // Deferred, because the call's lane may be in the middle of sending.
     const refuse = (error: unknown): void =>
@@ -142,6 +147,7 @@ export class Subscription extends OutgoingSessionCall {
   /** @throws if the input cannot be sent. */
   constructor(deps: SessionCallDependencies, plan: CallPlan, args: CallArguments) {
     super(deps, plan, args);
+    // Only as a check: each attempt encodes the input again.
     encodeInput(args.input);
     this.items = new ItemQueue({
       begin: () => this.begin(),
@@ -159,6 +165,7 @@ export class Subscription extends OutgoingSessionCall {
   }
 
   protected override body(): Uint8Array | undefined {
+    // The flag is set after an owner has accepted, so this is a later attempt.
     if (this.#isShareable) {
       this.reject({ ...feedInterrupted, message: "the owner has changed", mayHaveRun: true });
       return undefined;
@@ -186,7 +193,7 @@ export class Subscription extends OutgoingSessionCall {
     if (isMarker(item)) return this.#accepted(item);
     this.#position = item.sequence;
     this.#unreadBytes += body.length;
-    this.expireIn(Infinity);
+    this.expireIn(Infinity); // The timeout applies only until the first event.
     this.items.push(item, body.length);
   }
 

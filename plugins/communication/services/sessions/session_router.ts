@@ -31,8 +31,8 @@ import { Lane, type RoutedCall } from "./session_lane.ts";
 
 /** The maximum number of unfinished session calls of one node. */
 const maxOpenCalls = 100_000;
-/** Above this many session types or failed dials, idle entries are dropped. */
-const maxEntries = 1024;
+/** The most session types, dials, or hosts of one link that are kept before some are dropped. */
+const maxCachedEntries = 1024;
 /** The minimum time between a failed dial and the next one to the same node, in ms. */
 const redialMs = 100;
 /** The minimum time between two requests to move one shard, in ms. */
@@ -65,7 +65,7 @@ export class SessionType {
   isRateLimited = false;
   /** The calls whose turn has come. */
   readonly active = new IntrusiveSet<RoutedCall>();
-  /** Reads are numbered apart: they store no result, and some are long polls. */
+  /** Reads are numbered apart from `changes`: they store no result, and some are long polls. */
   readonly reads: CallNumbers;
   readonly changes: CallNumbers;
   /** The lanes that have an active call. A lane with one call so far is stored as that call. */
@@ -118,7 +118,7 @@ export class SessionType {
     }
     if (lane.calls.length > sessionLimits.queuedCalls) return false;
     lane.calls.push(call);
-    lane.fill();
+    lane.fill(); // It may be pipelined behind the calls in flight.
     return true;
   }
 
@@ -130,6 +130,7 @@ export class SessionType {
 
   /** Removes a finished call. If it was its lane's active call, the next one gets its turn. */
   leave(name: string | undefined, call: RoutedCall): void {
+    // `setIndex` is the call's index in `active`, or -1.
     const wasActive = call.setIndex >= 0;
     this.active.delete(call);
     if (name === undefined) return;
@@ -181,7 +182,9 @@ interface SessionRouterDependencies {
 
 /** A dial that is in flight, or that failed. */
 interface Dial {
+  /** The earliest time for the next dial. Infinity while this one is in flight. */
   retryAtMs: number;
+  /** Why the node has no usable link, for the errors of calls. */
   problem: string;
 }
 
@@ -223,7 +226,7 @@ export class SessionRouter implements Disposable {
   type(name: string): SessionType {
     const known = this.#types.get(name);
     if (known !== undefined) return known;
-    if (this.#types.size >= maxEntries) {
+    if (this.#types.size >= maxCachedEntries) {
       for (const idle of this.#types.values().filter((it) => it.active.size === 0)) {
         idle.follow(undefined);
         this.#types.delete(idle.name);
@@ -240,8 +243,9 @@ export class SessionRouter implements Disposable {
     const { peers, host } = this.#deps;
     const use = streaming ? "stream" : "spread";
     const link = peers.link(owner, use);
+    // A stream avoids a link that has too many already, and dials a further one.
     if (link?.usable && !(streaming && link.crowded)) return link;
-    if (this.#dials.size >= maxEntries) this.#dials.clear();
+    if (this.#dials.size >= maxCachedEntries) this.#dials.clear();
     const dial = this.#dials.get(owner) ?? { retryAtMs: 0, problem: `${owner} is not responding` };
     if (host.now() < dial.retryAtMs) return dial.problem;
     this.#dials.set(owner, dial);
@@ -295,7 +299,7 @@ export class SessionRouter implements Disposable {
     // A host that drains withdraws its offer before its shards have moved.
     const offer = listed ?? known?.offer;
     const host = { revision, refusal, offer, isListed: !!listed };
-    if (hosts.size >= maxEntries) hosts.clear();
+    if (hosts.size >= maxCachedEntries) hosts.clear();
     hosts.set(name, host);
     return host;
   }

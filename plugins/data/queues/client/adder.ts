@@ -2,6 +2,9 @@
  * Group commit for `add`: one request is in flight, and the jobs added meanwhile share the next.
  *
  * Each add has its own deadline and signal. A request lasts as long as one of its adds waits.
+ *
+ * An add is _waiting_ until `#takeBatch` takes it, and then _open_ in the request until it is
+ * answered or given up. Its error says which it was, because only an open add may have been stored.
  */
 import { type AddedJob, CallError, type Deadline, onAbort, textOf } from "../../../../core/mod.ts";
 import { ChurnSet } from "../../../shared/collections/churn_set.ts";
@@ -62,9 +65,11 @@ export class Adder {
   readonly #settings: QueueSettings;
   /** The adds that are not sent yet, oldest first. */
   readonly #waiting = new ChurnSet<Add>();
+  /** How long recent requests took. See `#isTooLate`. */
   readonly #durations = new RecentDurations();
   #waitingBytes = 0;
   #request: Request | undefined;
+  /** True while `#sendAll` runs, also between its requests. */
   #isSending = false;
   /**
    * True while a waiting job has an id or key so long that the cluster's format must be checked.
@@ -145,6 +150,7 @@ export class Adder {
     for (const add of this.#waiting) this.#giveUp(add, () => error);
   }
 
+  /** Takes the oldest adds that fit in one request, and fails those that are too late. */
   #takeBatch(): Add[] {
     const size = new BatchSize();
     const batch: Add[] = [];
@@ -202,6 +208,7 @@ export class Adder {
       this.#durations.record("add", sinceMs, this.#connection.host.now());
       for (const [position, add] of batch.entries()) {
         const added = results[position];
+        // The queue has no room for this add's jobs.
         if (added === null) add.answer.reject(queueFull(this.#queue));
         else add.answer.resolve(added);
       }

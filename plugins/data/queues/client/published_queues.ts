@@ -46,6 +46,7 @@ interface PublishedQueue {
   readonly authorize: UntypedAuthorize;
 }
 
+/** Defines the service of a published queue. */
 function serviceOf({ name, queue }: QueueDefinition) {
   // A custom schema has no JSON Schema, so these calls go only to the newest version. An older
   // version might strip fields from a job's result.
@@ -91,8 +92,8 @@ function serviceOf({ name, queue }: QueueDefinition) {
 }
 
 type Methods = ReturnType<typeof serviceOf>["methods"];
-type Outcome = z.input<Methods["result"]["output"]>;
-type Update = z.input<Methods["watch"]["stream"]>;
+type ResultAnswer = z.input<Methods["result"]["output"]>;
+type WatchItem = z.input<Methods["watch"]["stream"]>;
 
 type Registration = AsyncDisposable & ReadinessProbe;
 
@@ -101,6 +102,7 @@ export class PublishedQueues {
   readonly #services: Services;
   readonly #connection: Connection;
   readonly #clientOf: (definition: QueueDefinition) => QueueClient;
+  /** Aborts when the node begins to drain. */
   readonly #draining: AbortSignal;
   /** The workers without an `authorize` function, with the names of their queues. */
   readonly #unpublished = new Map<Registration, string>();
@@ -223,7 +225,7 @@ async function* updatesOf(
   { definition, client }: PublishedQueue,
   id: string,
   signal: AbortSignal,
-): AsyncGenerator<Update> {
+): AsyncGenerator<WatchItem> {
   let firstAddedAt: number | undefined;
   try {
     for await (const { state, progress, result, addedAt } of client.watch(id, { signal })) {
@@ -248,8 +250,9 @@ async function outcomeOf(
   id: string,
   context: CallContext,
   stopping: AbortSignal,
-): Promise<Outcome> {
+): Promise<ResultAnswer> {
   const leftMs = context.deadline();
+  // It ends `answerMs` before the call's deadline, but gets at least half of the time that is left.
   const timeout = Math.min(longPollMs, Math.max(leftMs / 2, leftMs - answerMs));
   const signal = anySignal(context.signal, stopping);
   try {
@@ -257,6 +260,7 @@ async function outcomeOf(
   } catch (error) {
     const code = codeOf(error);
     if (code === "job_failed") return { state: "failed" };
+    // After an abort, `cancelled` may be about this wait instead of the job.
     if (code === "cancelled" && !signal.aborted) return { state: "cancelled" };
     if (code === "deadline_exceeded" || signal.aborted) return { state: "pending" };
     return rethrowToCaller(error);

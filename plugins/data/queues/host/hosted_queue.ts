@@ -4,7 +4,8 @@
  * Every change is a _step_, for a request or a timer. A step adds the jobs of committed
  * transactions, applies its own change, does the timed work that is due, and assigns jobs to
  * workers. It appends all that to the shard's log as one entry, unless that would be large, and
- * only then answers the long polls.
+ * only then answers the long polls. A `checkpoint` is a point in a step at which the changes so far
+ * are consistent, and so may be appended early.
  *
  * Jobs also come from other commits. A transaction _stages_ them in a row of this queue, and a
  * session's handler leaves them in its shard's _outbox_, which delivers them later.
@@ -38,16 +39,19 @@ import { Workers } from "./workers.ts";
 /** A step appends its changes early when they reach this size. */
 const checkpointBytes = 1024 * 1024;
 /** The most rounds of timed work in one step. */
-const maxTicks = 1000;
-/** The shortest time between two timed steps. */
+const maxTimedRounds = 1000;
+/**
+ * The shortest time between two timed steps, so that work that is due close together shares one.
+ */
 const minSleepMs = 5;
 /** The longest time between two timed steps, because the wall clock may jump. */
 const maxSleepMs = 60_000;
+/** The pause after a failed step, in ms. */
 const retryMs = 250;
 /** The time for an outbox's first delivery to a queue that is up, in ms. */
 const firstDeliveryMs = 250;
 /** The form of the id that a session's handler or a transaction gives a job that has none. */
-const randomId = /^[0-9a-f]{32}$/;
+const randomIdPattern = /^[0-9a-f]{32}$/;
 
 /** One queue on its primary. */
 export class HostedQueue {
@@ -76,6 +80,7 @@ export class HostedQueue {
    * reloaded.
    */
   #queue: Queue | undefined;
+  /** True from each load of the queue until `#endRestoredAttempts` has checked its attempts. */
   #mayHaveRestoredAttempts = false;
 
   constructor(
@@ -112,7 +117,7 @@ export class HostedQueue {
     return queue;
   }
 
-  /** True if it has rows. */
+  /** True if it has rows. Any name can be opened, so an unused queue may be in memory. */
   get exists(): boolean {
     const { settings, paused, sequence } = this.queue.meta;
     return settings.version > 0 || paused || sequence > 0 || this.#staged.size > 0;
@@ -216,7 +221,7 @@ export class HostedQueue {
   arrivalMsOf(id: string): number {
     // The primary generates the ids with `@`, so such a job has arrived already.
     if (id.startsWith("@")) return 0;
-    if (randomId.test(id) || this.hasSenders) return arrivalMs;
+    if (randomIdPattern.test(id) || this.hasSenders) return arrivalMs;
     // No outbox has ever delivered. One may still be backing off if the queue was down until now.
     const hasJustOpened = this.#host.now() - this.#openedMs < arrivalMs;
     return hasJustOpened ? arrivalMs : firstDeliveryMs;
@@ -275,7 +280,8 @@ export class HostedQueue {
   #advance(step: Step): void {
     const { queue, time } = step;
     const reviewMs = this.workers.reviewSettings(step);
-    for (let ticks = 0; ticks < maxTicks; ticks++) {
+    for (let ticks = 0; ticks < maxTimedRounds; ticks++) {
+      // `tick` does one round of timed work, and returns when the next is due.
       const dueAt = queue.tick(time);
       if (dueAt > time) break;
       step.checkpoint();

@@ -46,14 +46,18 @@ interface Poll extends PromiseWithResolvers<SyncResponse> {
   /** The jobs whose attempts are to be aborted. */
   readonly cancelled: Job[];
   readonly jobs: Assignment[];
+  /** The size of the inputs in `jobs`. */
   bytes: number;
+  /** The kind of slot that the next waiting suspect needs, which the worker may then offer. */
   nextSuspect: Isolation | undefined;
   /** Set once the answer is delayed. It ends the long poll at its time limit. */
   hold?: Disposable;
 }
 
+/** What the primary knows about one worker. */
 interface Worker {
   readonly ref: WorkerRef;
+  /** For how long it has had no open poll since its last request, in ms. */
   silentMs: number;
   /** Undefined for a worker that is known only from stored attempts. */
   latest?: SyncRequest;
@@ -66,13 +70,15 @@ interface Worker {
 export class Workers {
   readonly #host: Host;
   readonly #longPolls: LongPolls;
-  readonly #changed: () => void;
+  readonly #requestStep: () => void;
   /** By id, in round-robin order: the worker that has waited longest for a job is first. */
   readonly #workers = new Map<string, Worker>();
-  readonly #lost = new LostAttempts(() => this.#host.random());
+  /** The attempts that were taken from lost workers, whose late outcomes may still count. */
+  readonly #lostAttempts = new LostAttempts(() => this.#host.random());
   readonly #settings: WorkerSettings;
+  /** Random, so that the tokens of different primaries never collide. */
   readonly #tokenPrefix: string;
-  #tokens = 0;
+  #nextToken = 0;
   #ticks: Disposable | undefined;
 
   /** @param changed asks for a step. */
@@ -80,7 +86,7 @@ export class Workers {
     this.#settings = new WorkerSettings(host, name);
     this.#host = host;
     this.#longPolls = longPolls;
-    this.#changed = changed;
+    this.#requestStep = changed;
     this.#tokenPrefix = host.id().slice(0, 10);
   }
 
@@ -100,7 +106,7 @@ export class Workers {
   adopt({ running }: Queue): void {
     for (const workerJobs of running.byWorker.values()) {
       const [job] = workerJobs.values();
-      this.#workerOf(job.attempt!.worker);
+      this.#findOrAddWorker(job.attempt!.worker);
     }
   }
 
@@ -108,7 +114,11 @@ export class Workers {
   sync(step: Step, request: SyncRequest, context: SessionCallContext): Promise<SyncResponse> {
     const { queue } = step;
     const node = context.caller.id;
-    const worker = this.#workerOf({ ...request.worker, id: `${node}/${request.worker.id}`, node });
+    const worker = this.#findOrAddWorker({
+      ...request.worker,
+      id: `${node}/${request.worker.id}`,
+      node,
+    });
     worker.silentMs = 0;
     worker.loss = undefined;
     this.#applyReport(step, jobsOf(queue, worker.ref.id), request);
@@ -123,7 +133,7 @@ export class Workers {
     worker.latest = request;
     this.#settings.offer(queue, request);
     // A late success of this worker's may have made other workers' attempts needless.
-    const needless = this.#lost.settle(step, worker.ref, request);
+    const needless = this.#lostAttempts.settle(step, worker.ref, request);
     for (const job of needless) this.cancel(job);
     const workerJobs = jobsOf(queue, worker.ref.id);
     storeAttemptFlags(queue, workerJobs, request);
@@ -151,7 +161,7 @@ export class Workers {
     for (const [id, { loss: reason }] of this.#workers) {
       if (reason === undefined) continue;
       const running = jobsOf(step.queue, id);
-      this.#lost.add(id, running);
+      this.#lostAttempts.add(id, running);
       for (const job of running.values()) {
         this.#endAttempt(step, job, { kind: "lost", reason });
       }
@@ -183,11 +193,13 @@ export class Workers {
       const { number, reader, suspects, settings } = poll.request;
       tries++;
       if (tries > maxTries) return "unfinished";
-      const token = this.#tokenPrefix + this.#tokens.toString(36);
-      this.#tokens++;
+      const token = this.#tokenPrefix + this.#nextToken.toString(36);
+      this.#nextToken++;
       const attempt = shortLived({ token, worker: ref, request: number });
       const job = startJob(queue, attempt, { reader, version: settings.version, suspects }, time);
       if (job === undefined) continue; // Nothing is left for this worker.
+      // "skipped": the first job must wait for its key or another worker, so this one tries the
+      // next.
       if (job !== "skipped") addAssignment(poll, job, queue.jobs.inputOf(job));
       line.push(worker);
       this.#moveToEnd(worker);
@@ -283,7 +295,7 @@ export class Workers {
   }
 
   /** Finds or adds a worker. A new worker shows that its node's earlier processes have ended. */
-  #workerOf(ref: WorkerRef): Worker {
+  #findOrAddWorker(ref: WorkerRef): Worker {
     this.#watchSilence();
     if (!this.#workers.has(ref.id)) this.lose(ref.node, ref.generation);
     return this.#workers.getOrInsert(ref.id, { ref, silentMs: 0 });
@@ -297,7 +309,7 @@ export class Workers {
   #markLost(worker: Worker, reason: string): void {
     this.#answerPoll(worker);
     worker.loss = reason;
-    this.#changed();
+    this.#requestStep();
   }
 
   #answerPoll(worker: Worker): void {
@@ -405,6 +417,7 @@ function storeAttemptFlags(
   workerJobs: ReadonlyMap<string, Job>,
   request: SyncRequest,
 ): void {
+  // These flags are true or undefined, since undefined takes no space in the stored job.
   const isDraining = request.concurrency === 0 || undefined;
   if (!request.suspects.held && !isDraining) return;
   const waiting = new Set(request.suspects.waiting);

@@ -2,7 +2,9 @@
  * The requests that a queue's primary answers: their types, their schemas and their errors.
  *
  * They are the methods of one internal session type, whose key is the queue's name. So routing,
- * retries and deduplication are those of session calls. {@linkcode Requests} lists them.
+ * retries and deduplication are those of session calls. {@linkcode Requests} lists them, except
+ * for two that are not sent that way: `stage`, by which a transaction adds jobs, and the stream of
+ * changes behind `watch`.
  */
 import { z } from "zod";
 import {
@@ -56,6 +58,7 @@ export const failureLimits = {
 export const arrivalMs = 10_000;
 /** The number of results that one node may wait for in one queue. */
 export const maxAwaited = 10_000;
+/** The largest tag by which a workflow recognises the outcome of a job that it watches. */
 const maxTagBytes = 512;
 export const jobStates = [
   "waiting",
@@ -99,7 +102,10 @@ export function refusedPart(error: unknown): RefusedPart {
  */
 export interface SyncRequest {
   readonly worker: Omit<WorkerRef, "node">;
-  /** A hash of the worker's version, input schema and retired fields. */
+  /**
+   * A hash of the worker's version, input schema and retired fields. A job that one reader has
+   * refused is still offered to others.
+   */
   readonly reader: string;
   readonly settings: QueueSettings;
   /** The most attempts that the worker runs at once. It is 0 while the worker drains. */
@@ -118,25 +124,28 @@ export interface SyncRequest {
   readonly settled: number;
   /** The tokens of its attempts that are not in `outcomes`. */
   readonly holding: readonly string[];
+  /** How its finished attempts have ended. They are repeated until an answer confirms them. */
   readonly outcomes: readonly (readonly [token: string, outcome: Outcome])[];
   readonly progress: readonly (readonly [token: string, value: Uint8Array])[];
-  /** The attempts that the host may have given up, with the ids of their jobs. */
+  /** The attempts that the primary may have given up, with the ids of their jobs. */
   readonly overdue?: readonly (readonly [token: string, id: string])[] | undefined;
   /** True if the primary should delay its answer until it has news. */
   readonly waits: boolean;
+  /** The worker's slots for _suspects_, the jobs that may have crashed earlier workers. */
   readonly suspects: SuspectReport;
 }
 
 /** An attempt that a worker is to run. */
 export interface Assignment
   extends Pick<Job, "id" | "key" | "version" | "trace" | "attempts" | "requestId" | "fields"> {
+  /** Names this attempt in all later requests and answers. */
   readonly token: string;
   readonly input: Uint8Array;
   /** True if the job is a suspect, and takes the slot that the worker has offered. */
   readonly isSuspect?: true | undefined;
 }
 
-/** The host's answer to a worker. */
+/** The primary's answer to a worker. */
 export interface SyncResponse {
   readonly jobs: readonly Assignment[];
   /** The tokens of the attempts that were cancelled. */
@@ -161,7 +170,7 @@ export interface JobEnd {
   readonly reason?: string | undefined;
 }
 
-/** The requests, with their answers. */
+/** The requests that `Connection.request` sends, with their answers. */
 export interface Requests {
   /** Each group is added whole, or is null if it does not fit. */
   add(
@@ -210,11 +219,11 @@ let defined: PlacedType | undefined;
 
 /** Returns the type. Its schemas are built on first use, because most nodes have no queue. */
 export function queuesType(): PlacedType {
-  defined ??= define();
+  defined ??= buildType();
   return defined;
 }
 
-function define(): PlacedType {
+function buildType(): PlacedType {
   const count = z.int().min(0);
   const token = z.string().max(64);
   const name = z.string().refine(jobName.accepts, jobName.expected);
@@ -240,36 +249,37 @@ function define(): PlacedType {
   const groups = z.array(jobs).max(queueLimits.batchJobs).refine((it) => fits(it.flat()));
   const batch = z.object({ settings, jobs: jobs.refine(fits) });
   const ids = z.array(name).max(maxAwaited);
-  const write = (input: z.ZodType) => ({ input, output: z.unknown() });
+  const ordered = (input: z.ZodType) => ({ input, output: z.unknown() });
   // A `readOnly` call waits behind no other call and is not deduplicated. Those of them that change
-  // the queue are idempotent.
-  const read = (input: z.ZodType) => ({ ...write(input), readOnly: true });
+  // the queue (`deliver`, `sync` and `outcomes`) are idempotent.
+  const unordered = (input: z.ZodType) => ({ ...ordered(input), readOnly: true });
   const methods = {
-    stage: write(batch),
-    add: write(z.object({ settings, groups })),
-    submit: write(jobs.element.omit({ version: true })),
-    deliver: read(batch.extend({ from: z.tuple([z.hex().max(64), count]) })),
-    sync: read(syncSchema(settings)),
-    wait: read(z.object({ ids, fresh: ids })),
-    get: read(name),
-    list: read(
+    stage: ordered(batch),
+    add: ordered(z.object({ settings, groups })),
+    submit: ordered(jobs.element.omit({ version: true })),
+    // `from` is the sending outbox and the number of its batch, by which a repeat is recognised.
+    deliver: unordered(batch.extend({ from: z.tuple([z.hex().max(64), count]) })),
+    sync: unordered(syncSchema(settings)),
+    wait: unordered(z.object({ ids, fresh: ids })),
+    get: unordered(name),
+    list: unordered(
       z.object({ state: z.enum(jobStates), after: z.string(), limit: count.min(1).max(1000) }),
     ),
-    retry: write(name),
-    cancel: write(name),
-    withdraw: write(name),
-    delete: write(name),
-    outcomes: read(
+    retry: ordered(name),
+    cancel: ordered(name),
+    withdraw: ordered(name),
+    delete: ordered(name),
+    outcomes: unordered(
       owner.extend({
         acknowledged: z.array(z.string().regex(/^[0-9a-z]{22}$/)).max(1000),
         waitsIn: z.string().max(100).optional(),
       }),
     ),
-    bulk: write(bulkSchema(name)),
-    destroy: write(z.null()),
-    pause: write(z.boolean()),
-    status: read(z.null()),
-    queues: read(z.null()),
+    bulk: ordered(bulkSchema(name)),
+    destroy: ordered(z.null()),
+    pause: ordered(z.boolean()),
+    status: unordered(z.null()),
+    queues: unordered(z.null()),
   };
   const type = defineSession(queuesTypeName, {
     version: 1,

@@ -17,9 +17,10 @@
  *     outcome/<type>/<shard>/<n>      the end of a watched job, until that shard has it
  *     staged/<transaction>            committed jobs that are about to be added
  *
- * An _index_ lists jobs in order. `<n>` is a _position_ from a rising counter, and a job's _place_ is
- * the key of its index row. Apart from `keyed/`, a job is in exactly one index. The indexes by priority
- * and by readers each have a twin for _suspects_, the jobs that may have crashed their workers.
+ * An _index_ lists jobs in order. `<n>` is a _position_ from a rising counter, and a job's _place_
+ * is the key of its index row. Apart from `keyed/`, a job is in exactly one index. The indexes by
+ * priority and by readers each have a twin for _suspects_, the jobs that may have crashed their
+ * workers.
  *
  * The entries of most indexes, and small jobs with generated ids, are stored in _bundles_: several
  * rows with a common prefix in one stored row (plugins/data/shards/engines/bundles.ts).
@@ -87,6 +88,7 @@ export interface LostAttempt
   readonly startedAt: number;
   /** The time of its failure. */
   readonly lostAt: number;
+  /** The job's `losses` before this attempt was lost. */
   readonly earlierLosses?: number | undefined;
   /** True if an operator has given the job all its attempts again since. */
   readonly isBeforeRetry?: boolean;
@@ -109,6 +111,7 @@ export interface Job {
   readonly id: string;
   readonly key: string | undefined;
   readonly priority: Priority | undefined;
+  /** The version of the queue's definition with which the job was added. */
   readonly version: number;
   readonly trace: string | undefined;
   /** See `NewJob.requestId`. */
@@ -116,14 +119,16 @@ export interface Job {
   /** The client of `NewJob.origin`. */
   addedBy?: string | undefined;
   readonly addedAt: number;
+  /** Undefined if the input is large, and so has a row of its own. Read it with `Jobs.inputOf`. */
   input: Uint8Array | undefined;
-  /** Absent if release 9 has written the row. */
+  /** Which fields of the input its adder declares. Absent if release 9 has written the row. */
   fields?: SentFields | undefined;
   /** The key of its index row, which starts with its state. */
   place: string;
   /** See `JobInfo.at`. */
   at: number;
   attempts: number;
+  /** Set while the job runs. */
   attempt?: Attempt | undefined;
   failures?: FailureRecord[] | undefined;
   /** The lost attempts whose late success would still complete the job. */
@@ -136,7 +141,9 @@ export interface Job {
   holdsKey?: true | undefined;
   /** The key of its row under `keyed/`. */
   agePlace?: string | undefined;
-  /** The versions of the worker (`SyncRequest.reader`) that have refused it, and the latest reason. */
+  /**
+   * The versions of the worker (`SyncRequest.reader`) that have refused it, and the latest reason.
+   */
   unreadable?: { readers: string[]; reason: string } | undefined;
   progress?: Uint8Array | undefined;
   result?: Uint8Array | undefined;
@@ -193,7 +200,11 @@ export const jobLayout: RowLayout<Job> = new RowLayout<Job>("job/", {
  */
 const denseIndexes = "waiting/\\d|running|completed|failed|cancelled|keyed";
 
-/** Bundles the jobs of a group (job_ids.ts), and the entries that differ only in their last digit. */
+/**
+ * Bundles the jobs of a group (job_ids.ts), and the entries that differ only in their last digit. A
+ * position has 11 digits, so `\w{10}` is all but the last, and `\w{21}` the same for a time and a
+ * position.
+ */
 export const queueBundling: Bundling = {
   stem: new RegExp(`^[^/]+/(?:job/@\\w+-\\w+\\.|(?:${denseIndexes})/\\w{10}|expiry/\\w{21})`),
   first: /\.0$/,
@@ -241,7 +252,9 @@ export interface Meta {
   /** The latest position. */
   sequence: number;
   window?: RateWindow | undefined;
+  /** How many jobs are in each state now. */
   readonly counts: Record<JobState, number>;
+  /** How many jobs have ever been added, completed and failed. */
   readonly totals: Record<"added" | "completed" | "failed", number>;
   /** The sizes of the indexes under `waiting/unread/`. */
   readonly unread: Record<string, number>;
@@ -361,6 +374,7 @@ export class Jobs {
     this.table.create(`job/${job.id}`, job);
   }
 
+  /** Writes a job. A large input moves to its own row, which clears `job.input`. */
   save(job: Job): void {
     if (job.input !== undefined && job.input.length > inlineBytes) {
       this.table.set(`input/${job.id}`, job.input, job.input.length);

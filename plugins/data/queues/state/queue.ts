@@ -4,6 +4,11 @@
  * ending.ts build on it, and ../host/hosted_queue.ts drives it.
  *
  * Each method leaves the rows consistent, so the rows may be flushed between any two calls.
+ *
+ * A job is `delayed` or `waiting`, then `running`, and ends as `completed`, `failed` or
+ * `cancelled`. `schedule` and `putBack` make it wait, `finish` ends it, and `retry` revives it.
+ * `delete` is a user's deletion, and `remove` is the part of that which only drops the job's rows.
+ * Every `time` is the wall-clock time of the present step.
  */
 import { type QueueSettings, settingsOf } from "../../shared/jobs.ts";
 import type { CallResult } from "../../shards/engines/engine.ts";
@@ -71,6 +76,7 @@ export class Queue {
     const { table } = this.jobs;
     if (table.bufferedBytes === 0 && call === undefined) return;
     const { settings, paused, sequence } = this.meta;
+    // A queue that is as good as new keeps no row `meta`, so a destroyed one leaves nothing behind.
     const isUnused = settings.version === 0 && !paused && sequence === 0;
     if (table.bufferedBytes > 0) {
       if (isUnused) table.set("meta", undefined);
@@ -114,6 +120,7 @@ export class Queue {
   /** Ends a job that is not running. */
   finish(job: Job, state: FinishedState, time: number): void {
     job.unreadable = undefined;
+    // A failed job keeps its lost attempts, since a late success may still complete it.
     if (state === "failed") this.failed.push(job);
     else job.lostAttempts = undefined;
     job.stop = undefined;
@@ -131,7 +138,10 @@ export class Queue {
     else this.keys.putBack(job, turn, since);
   }
 
-  /** Cancels a job, or marks its running attempt as cancelled. Returns false if it has finished. */
+  /**
+   * Cancels a job, or marks its running attempt as cancelled. Returns false if it has finished,
+   * unless it is set aside.
+   */
   cancel(job: Job, time: number): boolean {
     if (isFinished(job) && !this.isSetAside(job.id)) return false;
     const { attempt } = job;
@@ -183,6 +193,7 @@ export class Queue {
   /** Does one step of each kind of timed work. Returns when more is due, which may be now. */
   tick(time: number): number {
     const { jobs } = this;
+    // Waiting jobs need a step when the rate limit or a hold ends. 0 means that none applies.
     const limitEnd = this.meta.counts.waiting > 0 ? this.limitedUntil(time) : 0;
     let next = limitEnd === 0 ? Infinity : limitEnd;
     next = Math.min(next, promoteDelayedJob(jobs, this.keys, time));
@@ -192,6 +203,7 @@ export class Queue {
     return Math.min(next, expireNextRow(jobs, this.keys, time));
   }
 
+  /** Counts the failed jobs that the retention deletes. */
   readonly #noteDeletion = (id: string, state: FinishedState): void => {
     if (state !== "failed") return;
     this.meta.failedDeleted = (this.meta.failedDeleted ?? 0) + 1;

@@ -8,6 +8,11 @@
  * - `abort` waits for the handler to end.
  * - `withdraw` also waits, and keeps the result of a handler that returns.
  * - `stop` reports the attempt as ended after a grace period, even if the handler goes on.
+ *
+ * After an abort, what the handler does decides the outcome:
+ * - It throws: the abort's outcome, unless the error forbids a retry or asks for a later one.
+ * - It returns without having read its signal, or after `withdraw`: the job is completed.
+ * - It returns after reading its signal: the abort's outcome, since its work may be half done.
  */
 import { decode } from "@mycnet/protocols/codec";
 import {
@@ -45,6 +50,7 @@ import { logDroppedFields } from "../../shared/dropped_fields.ts";
 /** How long an aborted handler gets to end before its attempt is reported without it, in ms. */
 export const abortGraceMs = 1000;
 
+/** Gives a job's context `signal` and `log` as getters, so that they are created only if read. */
 const withGetters = lazyFields<Pick<JobContext, "signal" | "log">>("signal", "log");
 
 /** The part of an attempt that has thrown. */
@@ -67,6 +73,7 @@ export interface RunOwner {
 
 /** Runs the handler once, and holds the outcome until the queue has it. */
 export class JobRun {
+  /** Set once the attempt has ended. */
   outcome: Outcome | undefined;
   /** The progress that is not sent yet. */
   progress: Uint8Array | undefined;
@@ -75,7 +82,10 @@ export class JobRun {
   readonly job: Assignment;
   readonly #owner: RunOwner;
   readonly #isolate: (start: () => void) => void;
-  /** `stopping` is the grace period of `stop`. In any phase, the run has ended once it has an outcome. */
+  /**
+   * `stopping` is the grace period of `stop`. In any phase, the run has ended once it has an
+   * outcome.
+   */
   #phase: "assigned" | "running" | "stopping" = "assigned";
   /** Created on demand, since it costs more than all else in an empty job. */
   #controller: AbortController | undefined;
@@ -87,6 +97,7 @@ export class JobRun {
   #hasReadSignal = false;
   /** True if `withdraw` was the first to abort it. */
   #isWithdrawn = false;
+  /** The attempt's timeout, or in the phase `stopping`, the end of the grace period. */
   #timer: Disposable | undefined;
 
   #span: Span | undefined;
@@ -156,7 +167,9 @@ export class JobRun {
     });
   }
 
-  /** Like `abort`, but a handler that returns keeps its result, which a workflow needs for its undo. */
+  /**
+   * Like `abort`, but a handler that returns keeps its result, which a workflow needs for its undo.
+   */
   withdraw(reason: MycnetError, outcome: Outcome): void {
     if (this.#abortOutcome === undefined) this.#isWithdrawn = true;
     this.abort(reason, outcome);
@@ -269,7 +282,9 @@ export class JobRun {
   }
 }
 
-/** Marks the outcome of a handler that has returned after an abort, with any part of its work done. */
+/**
+ * Marks the outcome of a handler that has returned after an abort, with any part of its work done.
+ */
 function asUncertain(outcome: Outcome): Outcome {
   return outcome.kind === "released" ? { kind: "released", isUncertain: true } : outcome;
 }

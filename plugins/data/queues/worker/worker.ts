@@ -12,6 +12,12 @@
  *
  * Requests and answers name an attempt by its _token_. A _suspect_ is a job that may have crashed
  * earlier workers, and runs only in one of the node's few slots for those.
+ *
+ * An answer can end an attempt in three ways:
+ * - `cancelled`: the job is no longer wanted. The attempt is stopped and handed back.
+ * - `cancelled`, with a reason in `aborted`: likewise, but it counts as running until its handler
+ *   ends.
+ * - `revoked`: the primary has already declared the attempt lost. It is stopped, and is overdue.
  */
 import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
@@ -48,14 +54,18 @@ import {
 } from "../requests/wire.ts";
 import { WorkerSuspects } from "./worker_suspects.ts";
 
+/** How long the primary may hear nothing from a worker before it counts as lost, in ms. */
 const defaultSilenceMs = 4500;
+/** The most job ids in the warning about a blocked event loop. */
 const maxNamedJobs = 10;
-const requestMs = 10_000;
+/** The timeout of a request, in ms. The long poll of an idle worker gets `longPollMs` more. */
+const requestTimeoutMs = 10_000;
 /** How long a stopping worker tries to report its last outcomes, in ms. It outlasts a failover. */
 const reportMs = 3000;
 /** How often a worker that takes no jobs checks whether it may again, in ms. */
 const recoveryCheckMs = 250;
 const retries = { initial: 50, cap: 1000, least: 0.5 };
+/** Hands a job back without using up an attempt. */
 const released: Outcome = { kind: "released" };
 const blocked: Outcome = {
   kind: "lost",
@@ -84,7 +94,7 @@ export class Worker {
   isKnown = false;
   readonly #connection: Connection;
   readonly #owner: RunOwner;
-  readonly #self: Pick<SyncRequest, "worker" | "reader" | "settings">;
+  readonly #requestIdentity: Pick<SyncRequest, "worker" | "reader" | "settings">;
   /** The attempts whose outcomes the queue has not confirmed, by token. */
   readonly #runs = new ChurnMap<string, JobRun>();
   readonly #inFlight = new ChurnSet<SyncRequest>();
@@ -98,7 +108,9 @@ export class Worker {
   #isPaused = false;
   /** The number of the latest request that was answered. */
   #lastAnswered = 0;
+  /** The most jobs at a time. It is 0 once the worker drains. */
   #concurrency: number;
+  /** The number of the latest request that was sent. */
   #lastRequest = 0;
   #failuresInARow = 0;
   /** True if the queue must hear from the worker now, even without an outcome. */
@@ -126,7 +138,7 @@ export class Worker {
       this.#sendSoon();
     };
     this.#owner = { host, tracing, log, definition, handler, reader, ended };
-    this.#self = { worker, reader, settings: settingsOf(definition) };
+    this.#requestIdentity = { worker, reader, settings: settingsOf(definition) };
     this.#concurrency = options.concurrency ?? 1;
     this.#suspects = new WorkerSuspects(suspects, () => this.#sendSoon());
     this.#starts = starts;
@@ -162,7 +174,7 @@ export class Worker {
     this.#sendSoon();
   }
 
-  /** See `StartingWorker.contact`. */
+  /** Reports to the queue now, if it has jobs. Resolves at the answer, or when a request fails. */
   async contact(): Promise<void> {
     if (this.#runs.size === 0) return;
     const next = this.#lastRequest + 1;
@@ -244,7 +256,7 @@ export class Worker {
     if (this.#inFlight.values().some((it) => !it.waits)) return undefined;
     const { holding, outcomes, progress, overdue } = this.#listAttempts();
     // A paused worker claims to be full, so that it keeps its jobs and gets no others.
-    const concurrency = this.#takesJobs()
+    const concurrency = this.#checkTakesJobs()
       ? this.#concurrency
       : Math.min(this.#concurrency, holding.length);
     this.#suspects.prepare(holding.length < concurrency);
@@ -259,7 +271,7 @@ export class Worker {
     const [oldestInFlight] = this.#inFlight.values();
     const settled = (oldestInFlight?.number ?? number) - 1;
     return {
-      ...this.#self,
+      ...this.#requestIdentity,
       concurrency,
       isKnown: this.isKnown,
       number,
@@ -303,7 +315,7 @@ export class Worker {
   }
 
   /** Returns false while `mustWait` holds, and starts checking for the end of that. */
-  #takesJobs(): boolean {
+  #checkTakesJobs(): boolean {
     if (!this.#isPaused && this.#mustWait()) void this.#waitToResume();
     return !this.#isPaused;
   }
@@ -322,7 +334,8 @@ export class Worker {
   async #send(request: SyncRequest): Promise<void> {
     const { host, log, definition: { name } } = this.#owner;
     const { signal } = this.#stopped;
-    const timeout = requestMs + (request.waits && request.holding.length === 0 ? longPollMs : 0);
+    const timeout = requestTimeoutMs +
+      (request.waits && request.holding.length === 0 ? longPollMs : 0);
     const sentMs = host.now();
     this.#inFlight.add(request);
     if (request.outcomes.length > 0) host.mark?.("job.reportingOutcome");
@@ -367,12 +380,14 @@ export class Worker {
     const runs = this.#runs;
     for (const [token, outcome] of request.outcomes) {
       const run = runs.get(token);
+      // The run stays if it has a newer outcome than the one that was sent, such as a late success.
       if (run?.outcome === outcome) runs.delete(token);
     }
     this.#suspects.confirmed(request);
     if (request.number === this.#lastRequest) this.#suspects.next = nextSuspect;
     for (const [token, sent] of request.progress) {
       const run = runs.get(token);
+      // Likewise, progress that was set since the request must still be sent.
       if (run?.progress === sent) run.progress = undefined;
     }
     this.#abortRuns(cancelled, revoked, new Map(aborted));
@@ -391,7 +406,7 @@ export class Worker {
         remedy,
       }, name);
     }
-    const isWanted = !isLate && this.#concurrency > 0 && this.#takesJobs();
+    const isWanted = !isLate && this.#concurrency > 0 && this.#checkTakesJobs();
     const accepted = isWanted ? jobs.flatMap((it) => this.#accept(it, request) ?? []) : [];
     for (const run of accepted) runs.set(run.job.token, run);
     // The next request hands the others back.
@@ -444,9 +459,10 @@ export class Worker {
     return slot && new JobRun(this.#owner, job, (start) => slot.run(suspect, start));
   }
 
+  /** Contacts the queue after the event loop was blocked, and warns with the likely jobs' ids. */
   #reportStall(lateMs: number): void {
     const { log, definition: { name } } = this.#owner;
-    const { silenceMs } = this.#self.worker;
+    const { silenceMs } = this.#requestIdentity.worker;
     const { blocker } = this.#starts;
     void this.contact();
     const runs = blocker === undefined ? this.#runs.values().take(maxNamedJobs) : [blocker];

@@ -10,6 +10,10 @@
  * - `Offer` decides whether this node wants shards. A slow or full node declines them for a while,
  *   which is a _hold-down_. `Registration` lists the node as a host.
  * - `Departure` hands the shards over when the node stops.
+ *
+ * Three values describe this node's part: `problem` says why the log cannot work here, `state` is
+ * what this node offers now if it does work, and `announced` is the `state` that other hosts were
+ * last told. Public members without a comment implement `LogContext` (context.ts) or `HostedLog`.
  */
 import { answersShardProbe, isRunning, type ShardMessage } from "@mycnet/protocols/replication";
 import {
@@ -48,6 +52,7 @@ const unregisterMs = 1000;
 
 /** One generation of a log that this node hosts. */
 export class LogHost implements LogContext {
+  /** The log's name, plus the generation's number if resharding has made it. */
   readonly id: string;
   readonly host: Host;
   readonly definition: CompleteDefinition;
@@ -66,7 +71,7 @@ export class LogHost implements LogContext {
   readonly #departure: Departure;
   readonly #slowCopies = new SlowCopies();
   readonly #stopped = new AbortController();
-  readonly #following: Disposable;
+  readonly #recordsWatch: Disposable;
   readonly #opening: Promise<void>;
   readonly #createdMs: number;
   #closing: Promise<void> | undefined;
@@ -91,6 +96,7 @@ export class LogHost implements LogContext {
     const planLater = (shard?: Shard) => this.planLater(shard);
     const self = dependencies.self.node;
     const canSend = (node: string): boolean => {
+      // Work depends on a host that is sent to, so asking also makes the monitor time its silence.
       dependencies.monitor.watch(node);
       return channel.canSend(node) && !hosts.isOutdated(node);
     };
@@ -102,7 +108,7 @@ export class LogHost implements LogContext {
       storage,
       channel,
       flusher,
-      sampler: new CommitSampler(host, (sample) => this.#judgeCopies(sample)),
+      sampler: new CommitSampler(host, (sample) => this.#reportSlowCopies(sample)),
       budgets: dependencies.budgets,
       canSend,
       recovery: () => records.recovery,
@@ -119,7 +125,7 @@ export class LogHost implements LogContext {
       requestNewerHost: (shard) => this.placers[shard.number].requestNewerHost(),
     });
     this.placers = this.replicator.shards.map((shard) => new ShardPlacer(this, shard));
-    this.#following = records.onChange(() => {
+    this.#recordsWatch = records.onChange(() => {
       this.#copies.handleRecords();
       this.#planner.schedulePlan();
     });
@@ -160,6 +166,7 @@ export class LogHost implements LogContext {
     return this.#offer.holdDown.reason;
   }
 
+  /** True if this node declines shards, and its disk is nearly full. */
   get isOutOfRoom(): boolean {
     const { monitor, storage } = this.dependencies;
     const isHeldDown = this.#offer.holdDown.reason !== undefined;
@@ -288,6 +295,8 @@ export class LogHost implements LogContext {
     for (const message of messages) {
       const shard = this.replicator.shards[message.shard];
       if (shard === undefined) continue;
+      // An `inquiry` asks what a host has of a shard, and a `report` answers it. Those, and the
+      // answers to a verifier's probes, belong to placement. All else is replication.
       if (message.kind === "report") {
         this.placers[message.shard].recovery.handleReport(node, message);
         this.placers[message.shard].outdatedCopy.handleReport(node, message);
@@ -310,6 +319,7 @@ export class LogHost implements LogContext {
     this.#planner.planLater(shard);
   }
 
+  /** Tells the other hosts this node's `state`, if it has changed. */
   announce(): void {
     const { state } = this;
     if (state === this.announced) return;
@@ -372,12 +382,13 @@ export class LogHost implements LogContext {
   }
 
   /** Scores the copies by one timed commit, and notifies the hosts that have proved slow. */
-  #judgeCopies(sample: CommitSample): void {
+  #reportSlowCopies(sample: CommitSample): void {
     const { self, channel, monitor } = this.dependencies;
     const copies: CopyDelay[] = [];
     for (const { node, delayMs } of sample) {
       const host = this.records.hosts.find((it) => it.node === node);
       const roundTripMs = node === self.node ? 0 : channel.roundTripMs(node);
+      // Copies are judged against each other, so a sample with an unknown host is dropped.
       if (host === undefined || roundTripMs === undefined) return;
       copies.push({ host, delayMs, roundTripMs });
     }
@@ -399,7 +410,7 @@ export class LogHost implements LogContext {
     if (!this.#stopped.signal.aborted) await Promise.all(this.placers.map((it) => it.finishWork()));
     if (this.dependencies.isLeavingCluster()) await this.#unregister();
     this.#stopped.abort(new MycnetError("closed", "this node stopped hosting the log"));
-    this.#following[Symbol.dispose]();
+    this.#recordsWatch[Symbol.dispose]();
     this.announce();
     await this.#opening;
     await this.replicator[Symbol.asyncDispose]();

@@ -2,12 +2,16 @@
  * The failure detector: tracks which logs other nodes are hosting right now. Its verdicts only
  * start failovers, and safety never depends on them.
  *
- * A node pings only the hosts whose state placement has recently asked for. A host is down for a
- * log once it is silent for `failureTimeout`, a dial to it has failed, or it no longer lists the
- * log. A host that is down is "away" at first, and "gone" after `replaceAfter`.
+ * To keep idle traffic low, a host gets one of three levels of attention. Each includes the last:
+ * 1. _Tracked_: its last status is kept. This begins when it sends a status or placement asks for
+ *    its state, and ends when it is neither of interest nor heard from.
+ * 2. _Of interest_: placement has asked for its state within `interestMs`, so it is pinged.
+ * 3. _Watched_: its silence is timed. That holds for this node's neighbours on a ring, hosts that
+ *    its work depends on, those that have missed even their rare pings, and those in an alert.
  *
- * To keep idle traffic low, a node times the silence of only a few _watched_ hosts: its neighbours
- * on a ring, those that its work depends on, and those that are overdue or reported as silent.
+ * Apart from that, a tracked host may be _down_: it has left, a dial to it has failed, or it was
+ * silent for `failureTimeout` while watched. Its next status ends that. For one log, a host that is
+ * down or no longer lists the log is "away" at first, and "gone" after `replaceAfter`.
  *
  * The messages are:
  * - A _status_ (own_status.ts), which lists the sender's working logs. With `ping`, it asks for a
@@ -16,6 +20,9 @@
  * - `repeat`: a request for the whole status.
  * - `silent`: an alert that the sender has not heard from a host.
  * - `slow`: a report that the receiver's copies of a log hold up commits.
+ *
+ * A second job: a status also says whether its sender's free disk space is below the reserve. So
+ * each tick measures this node's disk, and the `...Disk...` members report the results.
  */
 import { crc32 } from "node:zlib";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -39,7 +46,7 @@ import { PingSchedule, rareTicks } from "./ping_schedule.ts";
 
 /** The frame type of these messages. Sent as a request, it asks for a node's stop report. */
 export const statusType: number = messageTypes["shards.status"];
-/** How long a host is still tracked after the last question about it or message from it, in ms. */
+/** How long a host stays of interest after placement has asked for its state, in ms. */
 const interestMs = 5000;
 
 const statusSchema = z.lazy(() =>
@@ -55,17 +62,23 @@ const statusSchema = z.lazy(() =>
 
 /** What this node knows about another host. */
 interface Tracked {
-  /** When a placement last asked about it. */
+  /** When placement last asked for its state, or -Infinity if it never has. */
   askedMs: number;
   /** When it was last heard, or when tracking began. */
   heardMs: number;
-  /** Since when its silence counts. Infinite while it is not watched. */
+  /**
+   * Since when it is watched. Earlier silence does not count, since the host had no reason to ping
+   * often. Infinity means "not watched", and `#checkSilence` replaces that with the present time.
+   */
   watchedSinceMs: number;
-  /** True if this node has already raised the alert for the host's current silence. */
+  /** True once its current silence has passed half the timeout, so that it gets only one alert. */
   isReported: boolean;
-  /** Undefined before the first status. */
+  /**
+   * The logs that work there, and that the policy lets it host. Undefined before its first status.
+   */
   logs: ReadonlyMap<string, OwnState> | undefined;
   release?: number;
+  /** The version of each log that its program tries to host, working or not. */
   versions?: ReadonlyMap<string, number>;
   readOptions?: ReadonlyMap<string, string>;
   isDiskShort?: boolean;
@@ -100,7 +113,7 @@ export class HostMonitor implements Disposable {
   readonly #dependencies: MonitorDependencies;
   readonly #tracked = new Map<string, Tracked>();
   readonly #owned = new DisposableStack();
-  #tickMs: number;
+  #lastTickMs: number;
   readonly #status: OwnStatus;
   readonly #schedule: PingSchedule;
   #isNearlyFull = false;
@@ -112,7 +125,7 @@ export class HostMonitor implements Disposable {
     const { host, channel, answer } = dependencies;
     this.#status = new OwnStatus(dependencies.hosted);
     this.#schedule = new PingSchedule(dependencies.self);
-    this.#tickMs = host.now();
+    this.#lastTickMs = host.now();
     this.#owned.use(
       channel.handle(statusType, (link, _name, body) => this.#receive(link, body), answer),
     );
@@ -131,9 +144,9 @@ export class HostMonitor implements Disposable {
   /** Returns a host's state for a log, and keeps tracking that host. */
   stateOf(node: string, log: string, nowMs: number): HostState {
     const tracked = this.#track(node, nowMs);
-    const isNew = !isOfInterest(tracked, nowMs);
+    const wasIgnored = !isOfInterest(tracked, nowMs);
     tracked.askedMs = nowMs;
-    if (isNew) {
+    if (wasIgnored) {
       tracked.watchedSinceMs = nowMs;
       this.#send(node, this.#status.encode(true));
     }
@@ -239,19 +252,19 @@ export class HostMonitor implements Disposable {
     const { host, config } = this.#dependencies;
     const nowMs = host.now();
     // A pause of this process does not count as silence of the other hosts.
-    const stalledMs = Math.max(0, nowMs - this.#tickMs - 2 * periodMs);
-    this.#tickMs = nowMs;
+    const stalledMs = Math.max(0, nowMs - this.#lastTickMs - 2 * periodMs);
+    this.#lastTickMs = nowMs;
     if (this.#isBelowReserve() !== this.#status.isDiskShort) this.announce();
     this.#isNearlyFull = this.#status.isDiskShort && isNearlyFull(this.#dependencies.disk);
     if (this.#status.isDiskShort) this.#freeBytes = this.#dependencies.disk?.freeBytes?.() ?? 0;
     // Even a host that is not watched pings every `rareTicks`.
-    const overdueMs = (rareTicks + 2) * periodMs;
+    const missedRarePingMs = (rareTicks + 2) * periodMs;
     const pinged: { node: string; tracked: Tracked }[] = [];
     for (const [node, tracked] of this.#tracked) {
       tracked.heardMs = Math.min(nowMs, tracked.heardMs + stalledMs);
       tracked.watchedSinceMs += stalledMs;
       if (isOfInterest(tracked, nowMs - stalledMs)) pinged.push({ node, tracked });
-      else if (nowMs - tracked.heardMs > Math.max(overdueMs, config.failureTimeout)) {
+      else if (nowMs - tracked.heardMs > Math.max(missedRarePingMs, config.failureTimeout)) {
         this.#tracked.delete(node);
       }
     }
@@ -260,7 +273,7 @@ export class HostMonitor implements Disposable {
     this.#schedule.tick(running.map(({ node, tracked }) => ({ node, logs: tracked.logs! })));
     const ping = this.#status.periodicPing();
     for (const { node, tracked } of pinged) {
-      if (nowMs - tracked.heardMs > overdueMs) this.#schedule.watch(node);
+      if (nowMs - tracked.heardMs > missedRarePingMs) this.#schedule.watch(node);
       if (this.#schedule.isDue(node)) this.#send(node, ping);
       if (this.#schedule.isWatched(node)) this.#checkSilence(node, tracked, periodMs);
       else tracked.watchedSinceMs = Infinity;
@@ -276,17 +289,18 @@ export class HostMonitor implements Disposable {
    */
   #checkSilence(node: string, tracked: Tracked, periodMs: number): void {
     const { failureTimeout } = this.#dependencies.config;
-    const nowMs = this.#tickMs;
+    const nowMs = this.#lastTickMs;
     tracked.watchedSinceMs = Math.min(tracked.watchedSinceMs, nowMs);
-    // The host may not be watching this node, and then sends no frequent pings by itself.
+    // The host may not be watching this node, and then sends no frequent pings by itself. So it is
+    // asked once a ping is half a period late.
     if (nowMs - tracked.heardMs > 1.5 * periodMs && hasAnswered(tracked)) this.#askForStatus(node);
     const silentMs = nowMs - Math.max(tracked.heardMs, tracked.watchedSinceMs);
-    const isOverdue = silentMs > failureTimeout / 2;
+    const isHalfTimedOut = silentMs > failureTimeout / 2;
     const hostsLogs = (tracked.logs?.size ?? 0) > 0;
-    if (isOverdue && !tracked.isReported && hostsLogs && this.#schedule.isNeighbour(node)) {
+    if (isHalfTimedOut && !tracked.isReported && hostsLogs && this.#schedule.isNeighbour(node)) {
       for (const other of this.#schedule.audience) this.#send(other, encode({ silent: node }));
     }
-    tracked.isReported = isOverdue;
+    tracked.isReported = isHalfTimedOut;
     if (silentMs > failureTimeout) this.#setDown(node, true);
   }
 
@@ -299,6 +313,7 @@ export class HostMonitor implements Disposable {
     const isFromHost = (this.#tracked.get(observer)?.logs?.size ?? 0) > 0;
     if (tracked === undefined || !isFromHost) return;
     this.#schedule.watch(node);
+    // A host that is already watched keeps its own timing.
     if (tracked.watchedSinceMs !== Infinity) return;
     tracked.watchedSinceMs = host.now() - config.failureTimeout / 2;
     this.#askForStatus(node);
@@ -339,6 +354,8 @@ export class HostMonitor implements Disposable {
 
   #receive(link: PeerLink, body: Uint8Array): void {
     const node = link.peer.id;
+    // An unchanged ping comes in two forms. Sent whole, it is recognised here without decoding it.
+    // Sent as a `checksum` message, it is recognised in the last line, or else asked for in full.
     if (this.#acceptRepeatedPing(node, crc32(body))) return;
     const message = decode(body) as Readonly<Record<string, unknown>>;
     if (message.repeat === true) this.#send(node, this.#status.encode(true));
@@ -353,7 +370,10 @@ export class HostMonitor implements Disposable {
     if (!policy.refusal(peer, "host", logOf(log))) reportedSlow(log);
   }
 
-  /** Returns true, and notes the sign of life, if a checksum is that of the host's last ping. */
+  /**
+   * Returns true, and notes the sign of life, if a checksum is that of the host's last ping. After
+   * a change of the policy, or while the host is down, the whole status must be handled again.
+   */
   #acceptRepeatedPing(node: string, checksum: unknown): boolean {
     const { host, policy } = this.#dependencies;
     const tracked = this.#tracked.get(node);
@@ -372,6 +392,7 @@ export class HostMonitor implements Disposable {
     const { host, policy, changed } = this.#dependencies;
     const { ping, release, logs, versions, readOptions, isDiskShort } = statusSchema.parse(status);
     const nowMs = host.now();
+    // A node with no logs to report answers pings, but does not start to track their senders.
     if (!this.#tracked.has(peer.id) && this.#status.isEmpty) {
       if (ping) this.#send(peer.id, this.#status.encode(false));
       return;
@@ -392,6 +413,7 @@ export class HostMonitor implements Disposable {
     const names = new Set([...before?.keys() ?? [], ...after.keys()]);
     const differing = [...names].filter((name) => before?.get(name) !== after.get(name));
     const isNews = affectsAllLogs || differing.length > 0;
+    // A host of interest gets this node's pings anyway, so it is answered only if it has news.
     if (ping && (isNews || !isOfInterest(tracked, nowMs))) {
       this.#send(peer.id, this.#status.encode(false));
     }

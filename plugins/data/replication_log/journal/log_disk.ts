@@ -2,16 +2,22 @@
  * Makes the writes of one log durable, as a member of the shared journal (shared_journal.ts).
  *
  * Each segment of that journal starts with a _summary_ of every member: the positions and unapplied
- * entries of its shards. With a later checkpoint of the shards' states, it replaces all earlier writes.
+ * entries of its shards. With a later checkpoint of the shards' states, it replaces all earlier
+ * writes.
  *
  * If the last segment has the log's summary, the log _resumes_ its membership at once. Otherwise it
  * must _join_, and takes no writes until it has:
  * 1. It writes a summary.
- * 2. If its earlier writes are in a _parked_ file instead of the journal, or are damaged, it stores a
- *    checkpoint and then deletes that file.
+ * 2. If its earlier writes are in a _parked_ file instead of the journal, or are damaged, it stores
+ *    a checkpoint and then deletes that file.
  *
- * A new log also writes its _marker_, a file that shows that this node has a copy. A step that fails,
- * as on a full disk, is repeated.
+ * A new log also writes its _marker_, a file that shows that this node has a copy. A step that
+ * fails, as on a full disk, is repeated.
+ *
+ * The joining and the marker together are the _setup_. The phases change as follows:
+ * - `outside` to `joined`: by resuming in `start`, or by the setup.
+ * - Either to `evicted`: when a checkpoint is overdue.
+ * - `evicted` to `outside`: when `compact` has stored a checkpoint.
  */
 import type { CopyWrite } from "@mycnet/protocols/replication";
 import {
@@ -67,7 +73,8 @@ export class LogDisk implements AsyncDisposable {
   readonly #shared: SharedJournal;
   readonly #member: JournalMember;
   readonly #log: RateLimitedLogger;
-  readonly #use: AsyncDisposable;
+  /** Keeps the shared journal open. */
+  readonly #journalUse: AsyncDisposable;
   readonly #stopped = new AbortController();
   #hasMarker = false;
   #phase: Phase = "outside";
@@ -78,6 +85,7 @@ export class LogDisk implements AsyncDisposable {
   #format: number | undefined;
   /** The attempt in progress to join the journal and write the marker. */
   #setup: Promise<void> | undefined;
+  /** Why the setup has failed, or why the log was evicted. */
   #setupProblem: string | undefined;
   #retryAtMs = -Infinity;
   /** The journal's `slowSpells` at the last call of `takeSlowness`. */
@@ -90,7 +98,7 @@ export class LogDisk implements AsyncDisposable {
     this.#shared = dependencies.shared;
     this.#member = { ...dependencies.contents, evict: () => this.#evict() };
     this.#log = new RateLimitedLogger(dependencies.host);
-    this.#use = dependencies.shared.use();
+    this.#journalUse = dependencies.shared.use();
   }
 
   /** Replays a log's writes, up to any damage. @throws as `ShardJournal.open`. */
@@ -128,7 +136,8 @@ export class LogDisk implements AsyncDisposable {
     const journal = this.#journal;
     const count = journal?.slowSpells ?? 0;
     const seen = this.#seenSpells;
-    // Spells from before this log joined the journal do not count.
+    // Spells from before this log joined the journal do not count. A journal that was opened again
+    // is another object, with a count of its own.
     if (seen === undefined || seen.journal !== journal) {
       this.#seenSpells = { journal, count };
       return false;
@@ -190,11 +199,12 @@ export class LogDisk implements AsyncDisposable {
 
   async #close(): Promise<void> {
     this.#stopped.abort(new MycnetError("closed", "this node stopped hosting the log"));
-    await using _use = this.#use;
+    await using _use = this.#journalUse;
     await this.#setup;
     this.#shared.leave(this.#name);
   }
 
+  /** The shared journal, while this log is a member. */
   get #journal(): ShardJournal | undefined {
     return this.#shared.isMember(this.#name) ? this.#shared.journal : undefined;
   }

@@ -10,6 +10,10 @@
  *
  * If the journal is damaged, every log is parked with its readable writes, and a new journal
  * starts. Each log repairs itself when it is next opened, which may be much later.
+ *
+ * A log's life here: `use`, `read` its earlier writes, then `resume` or else `join`, then `write`
+ * and `commit` for each flush, `compact` for each checkpoint, and at last `leave`. `erase` follows
+ * a drop.
  */
 import { type CopyWrite, copyWriteBytes } from "@mycnet/protocols/replication";
 import {
@@ -40,11 +44,13 @@ import {
 import { decodeSections, encodeSections, type Section } from "./sections.ts";
 import { checkpointSegments, ShardJournal } from "./shard_journal.ts";
 
-/** Segments grow with the shards, so that summaries and checkpoints stay a small part of the work. */
+/**
+ * Segments grow with the shards, so that summaries and checkpoints stay a small part of the work.
+ */
 const segmentBytesPerShard = 8192;
 const maxSegmentBytes = 32 * 1024 * 1024;
 /** The summary of a log that joins is written in records of about this size. */
-const pieceBytes = 4 * 1024 * 1024;
+const summaryPieceBytes = 4 * 1024 * 1024;
 /** A member is evicted once it holds up this many segments, if its checkpoint fails or is overdue. */
 export const evictSegments: number = 3 * checkpointSegments;
 /**
@@ -111,7 +117,7 @@ export class SharedJournal implements AsyncDisposable {
   journal: ShardJournal | undefined;
   readonly #host: Host;
   readonly #store: Store;
-  readonly #written: () => void;
+  readonly #onWritten: () => void;
   readonly #log: RateLimitedLogger;
   /** Serializes the operations that open, read or remove files. */
   readonly #fileOperations = new SerialQueue(
@@ -121,7 +127,7 @@ export class SharedJournal implements AsyncDisposable {
   readonly #members = new Map<string, Membership>();
   readonly #closed = new Map<string, ClosedLog>();
   /** The logs whose parked file may return after a crash, since its removal has failed. */
-  readonly #unparking = new Set<string>();
+  readonly #unconfirmedUnparks = new Set<string>();
   /**
    * The store's files at the first use, plus the files parked since. Each look at the disk takes a
    * turn of the event loop, so without this list the logs would open one after another.
@@ -130,9 +136,10 @@ export class SharedJournal implements AsyncDisposable {
   /** Lets logs that open together share one reading of the journal. */
   #cache = new Map<string, ReadLog>();
   #cachedMs = 0;
-  /** The writes of this flush. */
+  /** The writes since the last `commit`, and the promise that all their writers share. */
   #batch: (PromiseWithResolvers<void> & { readonly sections: Section[] }) | undefined;
   #batchBytes = 0;
+  /** The number of `use` calls that have not been disposed. */
   #users = 0;
   #isTrimDue = false;
   #isDisposed = false;
@@ -141,7 +148,7 @@ export class SharedJournal implements AsyncDisposable {
   constructor(host: Host, store: Store, written: () => void) {
     this.#host = host;
     this.#store = store;
-    this.#written = written;
+    this.#onWritten = written;
     this.#log = new RateLimitedLogger(host);
   }
 
@@ -161,7 +168,11 @@ export class SharedJournal implements AsyncDisposable {
     };
   }
 
-  /** Returns the writes of a log that is not a member, if it has any. @throws as `ShardJournal.open`. */
+  /**
+   * Returns the writes of a log that is not a member, if it has any. A parked file overrides the
+   * journal.
+   * @throws as `ShardJournal.open`.
+   */
   read(name: string): Promise<StoredLog | undefined> {
     return this.#fileOperations.take(async () => {
       await this.#openExisting();
@@ -169,7 +180,7 @@ export class SharedJournal implements AsyncDisposable {
         ? await readParked(this.#host, this.#store, name)
         : undefined;
       if (parked !== undefined) this.#closed.delete(name);
-      return parked ?? (this.#closed.has(name) ? await this.#readClosed(name) : undefined);
+      return parked ?? (this.#closed.has(name) ? await this.#rereadClosed(name) : undefined);
     });
   }
 
@@ -192,7 +203,7 @@ export class SharedJournal implements AsyncDisposable {
    */
   resume(name: string, member: JournalMember): boolean {
     const closed = this.#closed.get(name);
-    if (!closed?.canResume || this.#unparking.has(name)) return false;
+    if (!closed?.canResume || this.#unconfirmedUnparks.has(name)) return false;
     this.#closed.delete(name);
     this.#cache.delete(name);
     this.#members.set(name, { member, neededFrom: closed.neededFrom, isSummarized: true });
@@ -215,7 +226,7 @@ export class SharedJournal implements AsyncDisposable {
       const fitsOpenSegment = isContinued && summaryBytes(member) < segments.freeBytes;
       if (!fitsOpenSegment) await segments.checkRoom();
       const closed = this.#closed.get(name);
-      const mayBeParked = this.#unparking.has(name) || await this.#isParked(name);
+      const mayBeParked = this.#unconfirmedUnparks.has(name) || await this.#isParked(name);
       // A parked file overrides the journal, so the journal's writes count only without one.
       const hasEarlierWrites = closed !== undefined && isContinued && !mayBeParked;
       // The new summary discards the log's writes. Parking keeps them until its checkpoint is stored.
@@ -239,9 +250,9 @@ export class SharedJournal implements AsyncDisposable {
   /** Removes the parked file of a member, if it has one. */
   async unpark(name: string): Promise<void> {
     if (!await this.#isParked(name)) return;
-    this.#unparking.add(name);
+    this.#unconfirmedUnparks.add(name);
     await this.#store.remove(parkedFile(name));
-    this.#unparking.delete(name);
+    this.#unconfirmedUnparks.delete(name);
   }
 
   /** True from the moment at which a log must pass all its writes to this journal. */
@@ -268,7 +279,9 @@ export class SharedJournal implements AsyncDisposable {
     return this.#batch.promise;
   }
 
-  /** Appends the added writes as one record. Call it in the same turn, so no summary overtakes them. */
+  /**
+   * Appends the added writes as one record. Call it in the same turn, so no summary overtakes them.
+   */
   commit(): void {
     const batch = this.#batch;
     if (batch === undefined) return;
@@ -328,9 +341,9 @@ export class SharedJournal implements AsyncDisposable {
     if (journal === undefined) return;
     journal.tick();
     if (this.#cache.size > 0 && this.#host.now() - this.#cachedMs > cacheMs) this.#cache.clear();
-    const isLong = journal.isCheckpointDue(journal.segments.firstSegment);
-    if (isLong) this.#evictOverdue(journal);
-    if (isLong || this.#closed.values().some((it) => !it.canResume)) this.#trimSoon();
+    const hasManySegments = journal.isCheckpointDue(journal.segments.firstSegment);
+    if (hasManySegments) this.#evictOverdue(journal);
+    if (hasManySegments || this.#closed.values().some((it) => !it.canResume)) this.#trimSoon();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -380,6 +393,7 @@ export class SharedJournal implements AsyncDisposable {
     }
   }
 
+  /** Opens the journal if it has a segment on disk. Unlike `#open`, it creates none. */
   async #openExisting(): Promise<void> {
     if (this.journal !== undefined) return;
     const pattern = segmentPattern(sharedName);
@@ -390,6 +404,7 @@ export class SharedJournal implements AsyncDisposable {
     if (this.#knownFiles.values().some((it) => pattern.test(it))) await this.#open();
   }
 
+  /** False only if the log certainly has no parked file. It does not look at the disk. */
   #mayBeParked(name: string): boolean {
     return this.#knownFiles?.has(parkedFile(name)) ?? true;
   }
@@ -407,11 +422,11 @@ export class SharedJournal implements AsyncDisposable {
     if (this.#isDisposed) throw new MycnetError("closed", "this node is stopping or reloading");
     if (this.journal !== undefined) return this.journal;
     const logs = new Map<string, ReadLog>();
-    const journal = await this.#openFiles(logs).catch(async (error) => {
+    const journal = await this.#openAndReplay(logs).catch(async (error) => {
       if (codeOf(error) !== "corrupted") throw error;
       await this.#salvage(logs, error);
       logs.clear();
-      return await this.#openFiles(logs);
+      return await this.#openAndReplay(logs);
     });
     const { firstSegment, segment } = journal.segments;
     for (const [name, { summarizedIn }] of logs) {
@@ -421,7 +436,7 @@ export class SharedJournal implements AsyncDisposable {
     return this.journal = journal;
   }
 
-  #openFiles(logs: Map<string, ReadLog>): Promise<ShardJournal> {
+  #openAndReplay(logs: Map<string, ReadLog>): Promise<ShardJournal> {
     return ShardJournal.open(this.#host, this.#store, {
       name: sharedName,
       replay: (record, segment) => addSections(logs, decodeSections(record), segment),
@@ -430,10 +445,11 @@ export class SharedJournal implements AsyncDisposable {
         const shards = this.#members.values().reduce((sum, it) => sum + it.member.shards, 0);
         return Math.min(maxSegmentBytes, shards * segmentBytesPerShard);
       },
-      written: this.#written,
+      written: this.#onWritten,
     });
   }
 
+  /** Parks the readable writes of each log, marked as damaged, and sets the damaged files aside. */
   async #salvage(logs: ReadonlyMap<string, ReadLog>, damage: unknown): Promise<void> {
     for (const [name, { writes }] of logs) {
       await this.#writeParked(name, () => ({ writes, damage }));
@@ -443,6 +459,9 @@ export class SharedJournal implements AsyncDisposable {
     this.#host.log.error(line, { kept, ...errorFields(damage) });
   }
 
+  /**
+   * Returns the first record of a new segment. Closed logs are not in it, so they cannot resume.
+   */
   #summarize(version: number): Uint8Array {
     for (const closed of this.#closed.values()) closed.canResume = false;
     const sections = Array.from(
@@ -453,7 +472,7 @@ export class SharedJournal implements AsyncDisposable {
   }
 
   /** Rereads the journal for one closed log, and caches the writes of all of them. */
-  async #readClosed(name: string): Promise<StoredLog> {
+  async #rereadClosed(name: string): Promise<StoredLog> {
     const cached = this.#cache.get(name);
     if (cached !== undefined) return cached;
     const { segments } = this.journal!;
@@ -469,7 +488,8 @@ export class SharedJournal implements AsyncDisposable {
       for (const log of logs.values()) log.damage = error;
       for (const it of closed.values()) it.canResume = false;
     }
-    // A log that has resumed meanwhile has later writes.
+    // A log that has resumed meanwhile has later writes. If it has closed again, it has a new
+    // `ClosedLog` object, which this comparison detects.
     const isStillClosed = (log: string) => this.#closed.get(log) === closed.get(log);
     this.#setCache(new Map([...logs].filter(([log]) => isStillClosed(log))));
     return logs.get(name)!;
@@ -482,7 +502,7 @@ export class SharedJournal implements AsyncDisposable {
 
   async #park(name: string): Promise<void> {
     this.#closed.get(name)!.canResume = false;
-    await this.#writeParked(name, () => this.#readClosed(name));
+    await this.#writeParked(name, () => this.#rereadClosed(name));
     this.#closed.delete(name);
     this.#cache.delete(name);
   }
@@ -501,6 +521,7 @@ export class SharedJournal implements AsyncDisposable {
     });
   }
 
+  /** Deletes the segments that no log needs, and parks the closed logs that hold others up. */
   async #trim(): Promise<void> {
     this.#isTrimDue = false;
     const { journal } = this;
@@ -543,7 +564,7 @@ function* summarySections(
   for (const write of member.summary()) {
     writes.push(write);
     bytes += copyWriteBytes(write);
-    if (bytes < pieceBytes) continue;
+    if (bytes < summaryPieceBytes) continue;
     yield { kind, name, writes };
     kind = "writes";
     writes = [];
@@ -556,7 +577,10 @@ function emptyLog(): ReadLog {
   return { writes: [], summarizedIn: 0 };
 }
 
-/** Adds the sections of a record to their logs. */
+/**
+ * Adds the sections of a record to their logs. `start` discards the log's earlier writes, `summary`
+ * adds to them and marks its segment as summarized, and `writes` only adds.
+ */
 function addSections(
   logs: Map<string, ReadLog>,
   sections: readonly Section[],

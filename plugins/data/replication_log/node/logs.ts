@@ -6,6 +6,9 @@
  * for operators' commands on any log.
  *
  * A log usually has one open _generation_, its set of shards. During a resharding it has two.
+ *
+ * `hosted` has one entry for each open generation, and `#logs` one for each log. Public methods
+ * without a comment implement `ReplicationLog`, or call the command of the same name (commands/).
  */
 import { encode } from "@mycnet/protocols/codec";
 import { isAssembled } from "@mycnet/protocols/frame";
@@ -132,6 +135,7 @@ export class Logs implements AsyncDisposable {
   readonly #logs = new Map<string, LogGenerations>();
   readonly #stopped = new AbortController();
   readonly #owned = new DisposableStack();
+  /** The listeners of running commands that wait for other hosts' reports on their copies. */
   readonly #inquirers = new Set<(log: string, node: string, report: ShardReport) => void>();
   readonly #channel: Channel;
   readonly #flusher: Flusher;
@@ -232,6 +236,7 @@ export class Logs implements AsyncDisposable {
     }
     policy.demand(self, "host", name);
     const lack = durability === "disk" ? storageLack(this.#dependencies, definition) : undefined;
+    // This node has no storage fit for a durable log. It notes that, and holds no shard of it.
     if (lack !== undefined) return this.unheld.add(name, lack);
     const storage = durability === "disk" ? this.#storage : undefined;
     if (durability === "disk" && storage === undefined) {
@@ -315,6 +320,7 @@ export class Logs implements AsyncDisposable {
     await Promise.all([...this.hosted.values()].map((it) => it.leave(intent, timeoutMs, workMs)));
   }
 
+  /** Starts the moves of a leave, or cancels them if `workMs` is undefined. */
   #setHandover(workMs: number | undefined): void {
     this.#handoverWorkMs = workMs;
     for (const log of this.hosted.values()) {
@@ -421,6 +427,7 @@ export class Logs implements AsyncDisposable {
     return { host, self, coordination, channel, hosted, inquirers, isRemoved, signal };
   }
 
+  /** The period of ticks, and so of pings. At least five fit in the failure timeout. */
   get #tickMs(): number {
     return Math.min(300, this.#dependencies.config.failureTimeout / 5);
   }
@@ -434,6 +441,7 @@ export class Logs implements AsyncDisposable {
     this.#windows.tick();
     this.#storage?.shared.tick();
     const journal = this.#storage?.shared.journal;
+    // A log whose shards are idle looks at the disk again only when this fingerprint changes.
     const disk = `${journal?.segments.segment} ${journal?.problem} ${journal?.slowSpells}`;
     for (const log of this.hosted.values()) log.tick(disk !== this.#lastDiskState);
     this.#lastDiskState = disk;
@@ -453,14 +461,14 @@ export class Logs implements AsyncDisposable {
     const batches = route === "" ? splitHostBatch(body) : [[route, body] as const];
     let isHeard = false;
     for (const [log, batch] of batches) {
-      if (this.#receiveBatch(link, log, batch)) isHeard = true;
+      if (this.#deliverBatch(link, log, batch)) isHeard = true;
     }
     if (isHeard) this.#monitor.heard(link.peer.id);
     this.#channel.flush(); // Reads on other hosts wait for the answers about their leases.
   }
 
   /** Returns false if the batch is ignored or refused. */
-  #receiveBatch({ peer }: PeerLink, route: string, body: Uint8Array): boolean {
+  #deliverBatch({ peer }: PeerLink, route: string, body: Uint8Array): boolean {
     const { log: name, generation } = parseGenerationName(route);
     const { policy } = this.#dependencies;
     // Only a generation that resharding has made has its number in its id.
@@ -476,6 +484,7 @@ export class Logs implements AsyncDisposable {
     for (const inquirer of this.#inquirers) {
       for (const it of messages) if (it.kind === "report") inquirer(name, peer.id, it);
     }
+    // Messages of another generation, such as one from before a drop, are ignored.
     if (log?.generation === generation) log.receive(peer.id, messages);
     return true;
   }

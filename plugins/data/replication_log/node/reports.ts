@@ -4,6 +4,10 @@
  * A _holding_ is something that a restart or a leave of this node has to wait for. Its `obstacle`
  * says why the wait makes no progress, and its `blocker` why the node cannot leave at all. The facts
  * come from each shard's _placer_, which decides where the shard is held and assesses its health.
+ *
+ * A degraded report also says what it means for a deploy: `blocksDeploy` if this node defines a log
+ * differently than it was created, `allowsDeploy` if a deploy may be the remedy, and otherwise
+ * neither.
  */
 import { isRunning } from "@mycnet/protocols/replication";
 import { z } from "zod";
@@ -27,13 +31,17 @@ const lossSchema = z.strictObject({
   shard: z.int().min(0).optional(),
 });
 
-/** The shards that a health report lists by number. */
-const maxNamed = 32;
+/** The most shards or nodes that one reason lists. */
+const maxListed = 32;
+/** The most reasons in one health report, and the most logs in the warning about single copies. */
 const maxReasons = 8;
 /** How long a shard may wait to be created before health names it, in ms. */
 const creationMs = 20_000;
 
-/** Degraded while a log cannot be stored here, or has a shard that is down, slowed or short of copies. */
+/**
+ * Degraded while a log cannot be stored here, or has a shard that is down, slowed or short of
+ * copies.
+ */
 export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   const faults = [...logs.serving].flatMap(([name, log]) => problemsOf(name, log));
   const warnings = copies > 1 && !logs.isOnlyNode ? singleCopyProblem(logs) : [];
@@ -81,6 +89,7 @@ export function growthHealth(logs: Logs): HealthReport {
   return { status: "degraded", reason, allowsDeploy: true, refusesWrites: true };
 }
 
+/** Returns a sentence for each kind of problem that a log has on this node. */
 function problemsOf(name: string, log: LogHost): string[] {
   if (log.problem !== undefined) return [`this node cannot host "${name}": ${log.problem}`];
   if (log.lacksRecords) {
@@ -97,7 +106,8 @@ function problemsOf(name: string, log: LogHost): string[] {
   const slowed = working.filter((it) => it.health.lastingSlowdown !== undefined);
   const describe = (placers: ShardPlacer[], state: string, why: string | undefined) => {
     const numbers = placers.map((it) => it.shard.number);
-    const list = numbers.slice(0, maxNamed).join(", ") + (numbers.length > maxNamed ? ", ..." : "");
+    const list = numbers.slice(0, maxListed).join(", ") +
+      (numbers.length > maxListed ? ", ..." : "");
     const total = countShards(numbers.length);
     return `"${name}" has ${total} ${state} (${list}); shard ${numbers[0]}: ${why}`;
   };
@@ -108,7 +118,7 @@ function problemsOf(name: string, log: LogHost): string[] {
   // First, because the remedies below assume that a host is down.
   const without = stuck.length > 0 ? log.hostsWithoutLog : [];
   if (without.length > 0) {
-    const nodes = without.slice(0, maxNamed).map((it) => `"${it}"`).join(", ");
+    const nodes = without.slice(0, maxListed).map((it) => `"${it}"`).join(", ");
     problems.push(
       `some nodes answer but do not host "${name}"; check their health first: ${nodes}`,
     );
@@ -165,6 +175,7 @@ function countShards(shards: number): string {
 
 /** Lists the logs that an absence of this node would pause, or leave short of a copy. */
 export function logHoldings(logs: Logs, absence: Absence): Holding[] {
+  // A short absence is a restart, after which the copies return. Otherwise they must move.
   if (absence === "short") {
     return [...logs.serving].flatMap(([name, log]) => restartHoldings(name, log));
   }
@@ -176,7 +187,9 @@ export function logHoldings(logs: Logs, absence: Absence): Holding[] {
   return [...hostedHoldings(logs), ...retired];
 }
 
-/** A restart waits until the copies are in sync, and until each shard can commit without this one. */
+/**
+ * A restart waits until the copies are in sync, and until each shard can commit without this one.
+ */
 function restartHoldings(name: string, log: LogHost): Holding[] {
   if (log.isCatchingUp || log.awaitsReplacement) {
     return [{
@@ -196,6 +209,7 @@ function restartHoldings(name: string, log: LogHost): Holding[] {
   });
 }
 
+/** A leave waits until no shard's record counts on this node's copy. */
 function hostedHoldings(logs: Logs): Holding[] {
   return [...logs.serving].filter(([, log]) => log.heldShards > 0).map(([name, log]) => {
     const transfers = logs.transfers.of(name);

@@ -12,6 +12,17 @@
  * This is a reconciliation loop. Each _step_ looks at the present state and starts at most one
  * change, by compare-and-set. A lost race or a failed write needs no handling beyond the next step.
  * The `#plan...` methods return that change as a function, or undefined if there is nothing to do.
+ * Planning also has local effects: it sets the public flags, which describe the last step, and it
+ * may start this node's term.
+ *
+ * The record's flags:
+ * - `unused`: the shard is new, and has not answered yet (first_backups.ts).
+ * - `unverified`: its primary has restarted, and waits to compare logs with a member (verifier.ts).
+ * - `doubted`: another host suspects that all members are gone (departed_members.ts).
+ * - `preferred`: a host with newer code that should lead (preference.ts).
+ * - `lost`, on a member: its host no longer has the copy that the record names.
+ *
+ * `#write` clears the first three, unless the change names them.
  */
 import {
   canCommit,
@@ -60,7 +71,7 @@ const quiesceMs = 2000;
 /** How long a shard may lack copies before appends fail instead of waiting, in ms. */
 const refuseAfterMs = 3000;
 /** How long a request for a newer host stands, in ms. The work that waits repeats it. */
-const requestMs = 1000;
+const newerHostRequestMs = 1000;
 /** The bytes of applied entries that a log keeps while it expects a host back. */
 const retainedBytes = 32 * 1024 * 1024;
 
@@ -88,13 +99,16 @@ export class ShardPlacer {
   /** The primary before this node, and whether it handed the shard over. For the next term. */
   #previousPrimary: { node: string; planned: boolean } | undefined;
   /** The condition that this node is waiting on, and since when. */
-  #waiting: { readonly what: string; readonly sinceMs: number } | undefined;
+  #timedWait: { readonly what: string; readonly sinceMs: number } | undefined;
   #isChangeInFlight = false;
   #isFirstRefresh = true;
-  /** The view of the last step, without the record's preference. */
+  /** The view of the last step, without the record's preference. Undefined before the first. */
   #view: PlacementView | undefined;
   #newerHostRequestedMs = -Infinity;
-  /** The record on which a change has failed since the last tick. */
+  /**
+   * The record on which a change has failed since the last tick. It is wrapped, because a change
+   * may also fail on a shard that has no record.
+   */
   #failedOn: { readonly record: ShardRecord | undefined } | undefined;
 
   constructor(context: PlacementContext, shard: Shard) {
@@ -192,11 +206,13 @@ export class ShardPlacer {
     this.#view = baseView;
     const view = withWantedHosts(withPreference(baseView, shard.record));
     const { records } = this.#context;
-    const waiting = this.#waiting;
-    this.#waiting = undefined;
+    const waiting = this.#timedWait;
+    this.#timedWait = undefined;
+    // `waited(what)` returns how long consecutive steps have waited for `what`, in ms. A step that
+    // does not ask again, or asks about something else, resets that time.
     const waited: WaitTimer = (what) => {
-      this.#waiting = waiting?.what === what ? waiting : { what, sinceMs: nowMs };
-      return nowMs - this.#waiting.sinceMs;
+      this.#timedWait = waiting?.what === what ? waiting : { what, sinceMs: nowMs };
+      return nowMs - this.#timedWait.sinceMs;
     };
     const stored = records.get(shard.number);
     if (isTick || this.#failedOn?.record !== stored) this.#failedOn = undefined;
@@ -205,13 +221,14 @@ export class ShardPlacer {
     this.isShort = false;
     this.canHandOver = false;
     this.dependence = undefined;
+    // Usable: the stored record is sound, and the shard has adopted it.
     const hasUsableRecord = recordProblem(records, shard.number) === undefined &&
       stored!.version === shard.record?.version;
     if (shard.leader !== undefined) this.#configureLeader(view, shard.leader, waited);
     const change = hasUsableRecord
       ? this.#plan(view, shard.record!, waited, isTick) ?? this.#planRenewal(shard.record!)
       : this.recovery.plan(view, waited, isTick) ?? this.#planLostMark(view);
-    this.isAnswering = hasUsableRecord && this.#isAnswering(view, shard.record!);
+    this.isAnswering = hasUsableRecord && this.#computeIsAnswering(view, shard.record!);
     if (!this.canHandOver) this.moveWait.reset();
     this.schedule.noteStep(this.#outcomeOfStep(change !== undefined, hasUsableRecord, nowMs));
     if (change === undefined || this.#isChangeInFlight || this.#failedOn !== undefined) return;
@@ -235,20 +252,22 @@ export class ShardPlacer {
     await raceTimeout(this.#context.host, quiesceMs, finished.catch(() => {}), () => {});
   }
 
+  /** Tells the schedule whether the shard needs steps by the clock, awaits an event, or is done. */
   #outcomeOfStep(hasChange: boolean, hasUsableRecord: boolean, nowMs: number): StepOutcome {
     const { shard, health } = this;
     if (this.#failedOn !== undefined) return "polling";
     // These need no polling: the end of a change and a new record both schedule a step.
     const awaitsRecord = shard.record === undefined && shard.number > 0;
     if (hasChange || this.#isChangeInFlight || awaitsRecord) return "waiting";
-    const isTimed = this.#waiting !== undefined || nowMs - this.#newerHostRequestedMs < requestMs;
+    const isTimed = this.#timedWait !== undefined ||
+      nowMs - this.#newerHostRequestedMs < newerHostRequestMs;
     const mayMove = this.canHandOver || shard.record?.preferred !== undefined;
     if (!hasUsableRecord || isTimed || mayMove) return "polling";
     const isShort = this.isShort || health.lacksCopies || shard.retainBytes > 0;
     return this.isAnswering && health.problem === undefined && !isShort ? "complete" : "waiting";
   }
 
-  #isAnswering(view: PlacementView, record: ShardRecord): boolean {
+  #computeIsAnswering(view: PlacementView, record: ShardRecord): boolean {
     const up = record.members.filter((it) => !it.lost && view.stateOf(it.node) === "up");
     if (record.unverified || !canCommit(view, record, up.map((it) => it.node))) return false;
     if (record.members[0].node === view.self) return this.shard.primary !== undefined;
@@ -269,12 +288,14 @@ export class ShardPlacer {
     const { shard } = this;
     const { copy } = shard;
     const own = record.members.find((it) => it.node === view.self);
+    // This node is no member.
     if (own === undefined) {
       this.isShort = wantedHosts(view).includes(view.self);
       return this.recovery.planForUnused(view, record, waited) ??
         planForDepartedMembers(this.#context, shard.number, view, record, waited) ??
         this.outdatedCopy.plan(view, record, waited);
     }
+    // It is a member, but has lost its copy or is marked so.
     if (own.copy !== copy.id || own.lost) {
       return this.#planLostMark(view) ??
         planForDepartedMembers(this.#context, shard.number, view, record, waited);
@@ -283,6 +304,7 @@ export class ShardPlacer {
     if (record.doubted) return () => this.#write(record, { unverified: record.unverified });
     const wanted = wantedHosts(view);
     const missing = wanted.filter((node) => !record.members.some((it) => it.node === node));
+    // Kept entries let a host that returns catch up without a snapshot.
     shard.retainBytes = missing.length > 0 ? retainedBytes / record.shards : 0;
     this.isShort = record.members.filter((it) => !it.lost).length <
       wanted.filter((node) => view.stateOf(node) === "up").length;
@@ -292,14 +314,14 @@ export class ShardPlacer {
     // added again without ever seeing that record, so the drop is counted here.
     if (running.length === 1 && record.members.length > 2) this.#context.noteDroppedCopy();
     if (own !== record.members[0]) return this.#planAsBackup(view, record, own, waited);
-    if (shard.leader === undefined) return this.#planTermStart(view, record, waited, isTick);
+    if (shard.leader === undefined) return this.#startTermOrPlan(view, record, waited, isTick);
     return this.#planAsPrimary(view, record, shard.leader, waited);
   }
 
   /**
    * Starts this node's term, which the record names, or plans the change that must come first.
    */
-  #planTermStart(
+  #startTermOrPlan(
     view: PlacementView,
     record: ShardRecord,
     waited: WaitTimer,
@@ -442,19 +464,21 @@ export class ShardPlacer {
     const [own, ...recorded] = record.members;
     const backups = recorded.map((it) => markIfLost(it, leader));
     const members = nextShardMembers(view, record, own, backups, leader.caughtUp);
-    const hasOtherMembers = !areSameCopies(members, record.members);
+    const areMembersChanged = !areSameCopies(members, record.members);
     const successor = successorOf(view, record);
     this.canHandOver = successor !== undefined;
-    // `hasProposal`: a write that adds a learner may or may not have happened. It is repeated at once.
-    if (hasOtherMembers && !leader.hasProposal) {
+    // `hasProposal`: a write that adds a learner may or may not have happened. It is repeated at
+    // once.
+    if (areMembersChanged && !leader.hasProposal) {
       // A new shard waits briefly for its other learners, so that one write adds all first backups.
+      // `peak` is the most members that the shard has ever had.
       const awaitsLearners = record.peak === 1 && members.length - 1 < [...leader.followers].length;
       if (awaitsLearners && waited("backups") < gatherMs) return undefined;
       const isUrgent = record.unverified || this.canHandOver || this.#wantsNewerHost ||
         view.stateOf(view.self) !== "up";
       if (!isUrgent && this.#dropWait.postponeIfIdle(members)) return undefined;
     }
-    if (hasOtherMembers || leader.hasProposal || record.unverified) {
+    if (areMembersChanged || leader.hasProposal || record.unverified) {
       return () => {
         leader.propose(members);
         if (leader.hasProposal) this.#context.host.mark?.("shard.copyProposed");
@@ -478,7 +502,7 @@ export class ShardPlacer {
 
   /** True while work waits for a newer host. */
   get #wantsNewerHost(): boolean {
-    return this.#context.host.now() - this.#newerHostRequestedMs < requestMs;
+    return this.#context.host.now() - this.#newerHostRequestedMs < newerHostRequestMs;
   }
 
   /** Returns the host that the record should prefer. */
@@ -505,6 +529,7 @@ export class ShardPlacer {
     }
   }
 
+  /** A change that only waits. It reports success, so that the next step follows at once. */
   async #pause(ms: number): Promise<boolean> {
     await this.#context.host.sleep(Math.ceil(ms), this.#context.signal);
     return true;
@@ -521,7 +546,7 @@ export class ShardPlacer {
    * Announces a change of members to the read leases. Returns how long it must wait for them, in
    * ms.
    */
-  #beginChange({ members }: Partial<ShardRecord>): number {
+  #announceToLeases({ members }: Partial<ShardRecord>): number {
     const { host, replicator } = this.#context;
     const { number, record } = this.shard;
     if (members === undefined || record === undefined) return 0;
@@ -533,7 +558,7 @@ export class ShardPlacer {
     const { records, signal } = this.#context;
     // A change of members waits for other hosts' read leases. It loops, as a timer may fire early.
     while (this.#isLatest(record)) {
-      const leasedMs = this.#beginChange(change);
+      const leasedMs = this.#announceToLeases(change);
       if (leasedMs === 0) break;
       this.#context.host.mark?.("shard.awaitingLeases");
       await this.#pause(leasedMs);

@@ -13,7 +13,13 @@
  * - `restored`: a host has written it back, and it is not confirmed yet.
  * - `unused`: the shard is new and has answered nothing, so a restart loses nothing.
  * - `unrecorded`: it stands in for a record that the restore may have lost, until an operator acts.
- * - `abandoned`: an operator has accepted the loss of all members.
+ * - `abandoned`: an operator has accepted the loss of all members. The host with the latest of
+ *   the remaining copies then _claims_ the shard.
+ *
+ * `plan` tries these in order: write a later known record back, claim an abandoned shard, create a
+ * missing record, confirm a restored one, and restart a lost shard empty. The _known_ record is the
+ * one that this host has adopted, and the _stored_ one is what the store has now. A _report_ is a
+ * host's answer to an _inquiry_: its copy's id, the end of its log, and its known record's version.
  */
 import {
   isRunning,
@@ -43,6 +49,7 @@ const historyGap = 1_000_000_000;
 
 /** True if the record that a host knows is later than the one in the coordination store. */
 function isLater(known: ShardRecord, stored: ShardRecord | undefined): boolean {
+  // A stand-in's version means nothing, and any real record is better.
   if (stored?.unrecorded) return !known.unrecorded;
   return known.version > (stored?.version ?? 0);
 }
@@ -96,7 +103,7 @@ export class ShardRecovery {
     const mayRestartEmpty = definition.ifLost === "empty" || stored.unused;
     if (!mayRestartEmpty || own?.copy === this.#shard.copy.id) return undefined;
     const isDue = this.#isOwnTurn(view, waited("empty"), restartStaggerMs);
-    return isDue ? () => this.#restart(view) : undefined;
+    return isDue ? () => this.#startAsOnlyMember(view) : undefined;
   }
 
   #planCreation(view: PlacementView, waited: WaitTimer): PlacementChange | undefined {
@@ -123,7 +130,7 @@ export class ShardRecovery {
     if (!unused || view.stateOf(view.self) !== "up") return undefined;
     if (members.some((it) => isRunning(view.stateOf(it.node)))) return undefined;
     const isDue = this.#isOwnTurn(view, waited("unused") - restartStaggerMs, restartStaggerMs);
-    return isDue ? () => this.#restart(view) : undefined;
+    return isDue ? () => this.#startAsOnlyMember(view) : undefined;
   }
 
   /** True once each running host that ranks above this one has had `staggerMs` to act. */
@@ -169,7 +176,7 @@ export class ShardRecovery {
     const best = reports.reduce((best, it) => hasLaterLog(it, best) ? it : best);
     if (nodes[reports.indexOf(best)] !== view.self) return undefined;
     const keepsCopy = best.copy !== 0;
-    return () => this.#restart(view, keepsCopy);
+    return () => this.#startAsOnlyMember(view, keepsCopy);
   }
 
   /**
@@ -202,6 +209,7 @@ export class ShardRecovery {
         if (node !== self) replicator.send(node, { kind: "inquiry", shard: this.#shard.number });
       }
     }
+    // A report counts only if its host has seen the same restore of the store as this one.
     const reports = nodes.flatMap((node) => this.#reports.get(node) ?? [])
       .filter((it) => it.recovery === records.recovery);
     return reports.length === nodes.length ? reports : undefined;
@@ -214,7 +222,8 @@ export class ShardRecovery {
     const { number } = this.#shard;
     const mayHaveHadData = durability === "disk" && await records.mayLackRecords(signal);
     if (records.get(number) !== undefined) return false;
-    if (!mayHaveHadData) return await this.#restart(view);
+    if (!mayHaveHadData) return await this.#startAsOnlyMember(view);
+    // A stand-in. Its only member is lost, so the shard reports lost data and does not start empty.
     return await records.write(number, {
       version: 1,
       epoch: 1,
@@ -229,7 +238,7 @@ export class ShardRecovery {
   }
 
   /** Starts a new history with this node as its only member. */
-  async #restart(view: PlacementView, keepsCopy = false): Promise<boolean> {
+  async #startAsOnlyMember(view: PlacementView, keepsCopy = false): Promise<boolean> {
     const { host, records, replicator, signal, definition } = this.#context;
     const shard = this.#shard;
     const stored = records.get(shard.number);
@@ -243,6 +252,7 @@ export class ShardRecovery {
       ? shard.copy
       : await this.#startHistory(wasUsed, epoch, keepsCopy);
     this.#createdCopy = stored === undefined ? id : undefined;
+    // The record or the copy may have changed during the wait. Each stored record is a new object.
     if (records.get(shard.number) !== stored || shard.copy.id !== id) return false;
     // The lost copies may have granted a read lease, which the new term must wait out.
     if (stored !== undefined) replicator.reads.leases.recall(host.now());

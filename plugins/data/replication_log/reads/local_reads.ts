@@ -8,6 +8,10 @@
  *
  * `ReadLeases` has the rules. This class sends its messages, which wait for no disk, and renews the
  * leases while there are reads. A log that nobody reads sends nothing.
+ *
+ * A second job: a backup can apply an entry only once it hears of the commit. So a host that reads
+ * from backups asks, in its rounds, for _prompt commit notices_. `#getsCommitsUntilMs` is the
+ * asking side of that, and `#readers` the primary's side.
  */
 import {
   type LeaseAnswer,
@@ -25,6 +29,7 @@ import { randomId, type Shard } from "../shard/shard.ts";
 import { ReadPacer } from "./pacer.ts";
 import { WaitingReads } from "./waiting_reads.ts";
 
+/** Leases are renewed halfway through their time. */
 const renewMs = readLeaseMs / 2;
 /** Leases are renewed for this long after a read, so that sparse reads find them valid, in ms. */
 const lingerMs = 2000;
@@ -65,6 +70,7 @@ export class LocalReads implements Flushable, Disposable {
   readonly #shardsWithNewCommits = new Set<Shard>();
   #isRoundDue = false;
   #renewal: Timer | undefined;
+  /** When the latest read began. Right after `#begin`, it saves another look at the clock. */
   #lastReadMs = -Infinity;
   #lastBackupReadMs = -Infinity;
   /** Until when the primaries tell this host of their commits at once. */
@@ -146,6 +152,7 @@ export class LocalReads implements Flushable, Disposable {
     if (this.#renewal !== undefined) this.#scheduleRound();
   }
 
+  /** At a flush: sends the round that is due, and the commit notices. */
   collect(): void {
     if (this.#isStopped) return;
     if (this.#isRoundDue) this.#startRound();
@@ -177,6 +184,9 @@ export class LocalReads implements Flushable, Disposable {
     return { nowMs: host.now(), wallMs: host.wallTime() };
   }
 
+  /**
+   * Starts a read, and keeps the leases renewed. Returns undefined if this copy cannot serve it.
+   */
   #begin(shard: Shard, matters: EntryFilter | undefined): LocalRead | undefined {
     if (this.#isStopped || !this.#dependencies.isHosting()) return undefined;
     const time = this.#time();

@@ -11,6 +11,12 @@
  * The view may be stale, so a shard's record is written by compare-and-set. The write is also
  * _fenced_: it fails if this node has missed a change of the drop record, a new cluster format, or
  * a _recovery_, which is a restore of the coordination store from a backup.
+ *
+ * Three kinds of number: a _revision_ is the store's count of a key's last write, which
+ * compare-and-set uses. A _version_ is inside a shard's record, and orders its records even across
+ * a recovery. An _epoch_ numbers the terms of the shard's primaries.
+ *
+ * Public members without a comment implement `LayoutRoutes`, which describes them.
  */
 import { defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination/commands";
@@ -104,7 +110,7 @@ export function encodeRecord(record: ShardRecord): Uint8Array {
   });
 }
 
-/** The records of one generation's shards, by their numbers. */
+/** The records of one generation's shards, by their numbers. An undecodable one is undefined. */
 type ShardEntries = Map<number, { record: ShardRecord | undefined; revision: number }>;
 
 /**
@@ -116,22 +122,26 @@ export class LogRecords implements LayoutRoutes {
   partitioned = false;
   readonly #pinned: ShardLayout | undefined;
   /** By `layoutId`: the number of a generation that resharding has made, and 0 for any other. */
-  readonly #generations = new Map<number, ShardEntries>();
+  readonly #entriesByLayout = new Map<number, ShardEntries>();
   readonly #host: Host;
   readonly #engine: Coordination;
   readonly #writer: RecordWriter;
   readonly #listeners = new Set<() => void>();
+  /** The element of `#entriesByLayout` that this view shows. */
   #shards: ShardEntries;
   #hosts: readonly ShardHost[] = [];
   #shardCount: number | undefined;
   #drop = neverDropped;
   #dropRevision = 0;
-  #isChangeDue = false;
+  #isNotifyDue = false;
   #isWatched = false;
+  /** True once the first snapshot of the log's keys has arrived. */
   #hasView = false;
+  /** Undefined until `setRecovery` is first called. */
   #recovery: number | undefined;
   /** 0 unless `watchEpochFloor` was called, and then undefined until that watch has answered. */
   #epochFloor: number | undefined = 0;
+  /** Undefined until `setFormat` is first called. */
   #format: { readonly value: number; readonly revision: number } | undefined;
 
   /** @param pinned the layout whose shards it shows, whether that serves or not. */
@@ -261,6 +271,7 @@ export class LogRecords implements LayoutRoutes {
     return this.get(shard)?.members.filter((it) => !it.lost).map((it) => it.node) ?? [];
   }
 
+  /** Returns a shard's record with the epoch that programs see, which a restore may have raised. */
   term(shard: number): ShardRecord | undefined {
     const record = this.get(shard);
     if (record?.epochOffset === undefined) return record;
@@ -278,6 +289,7 @@ export class LogRecords implements LayoutRoutes {
   }
 
   onChange(listener: () => void): Disposable {
+    // The wrapper lets the same function be added twice.
     const own = () => listener();
     this.#listeners.add(own);
     return { [Symbol.dispose]: () => void this.#listeners.delete(own) };
@@ -324,10 +336,12 @@ export class LogRecords implements LayoutRoutes {
     this.#notifyListeners();
   }
 
-  /** Applies a snapshot of the table, or a change. */
+  /**
+   * Applies a change, or a snapshot of the table (kind `view`), which replaces all that is known.
+   */
   apply({ kind, entries }: TableChanges): void {
     if (kind === "view") {
-      this.#generations.clear();
+      this.#entriesByLayout.clear();
       this.#hosts = [];
       this.#hasView = true;
       this.#setDrop(neverDropped, 0);
@@ -347,9 +361,9 @@ export class LogRecords implements LayoutRoutes {
         this.#applyShard(rest, value, revision);
       }
     }
-    if (this.#drop.phase === "deleting") this.#generations.clear();
+    if (this.#drop.phase === "deleting") this.#entriesByLayout.clear();
     this.#shards = this.#entriesOf(layoutId(this.layout));
-    this.#noteLayout();
+    this.#updateShardCount();
     this.#notifyListeners();
   }
 
@@ -371,9 +385,10 @@ export class LogRecords implements LayoutRoutes {
     });
     // After a recovery or a drop during the write, the record does not belong in this view.
     const isSameView = recovery === this.recovery && drop.generation === this.#drop.generation;
+    // `held` is true if all comparisons of the commit held.
     if (!held || !isSameView) return false;
-    this.#set(this.#shards, shard, record, revision);
-    this.#noteLayout();
+    this.#setIfNewer(this.#shards, shard, record, revision);
+    this.#updateShardCount();
     this.#notifyListenersSoon();
     return true;
   }
@@ -468,14 +483,14 @@ export class LogRecords implements LayoutRoutes {
 
   #endedKeys(): string[] {
     const live = [layoutId(this.#drop.layout), this.#drop.plan?.generation];
-    return [...this.#generations].filter(([layout]) => !live.includes(layout))
+    return [...this.#entriesByLayout].filter(([layout]) => !live.includes(layout))
       .flatMap(([layout, shards]) =>
         Array.from(shards.keys(), (it) => shardKey(this.name, layout, it))
       );
   }
 
   #entriesOf(layout: number): ShardEntries {
-    return this.#generations.getOrInsertComputed(layout, () => new Map());
+    return this.#entriesByLayout.getOrInsertComputed(layout, () => new Map());
   }
 
   /** @param name the part of a key after the log's name. Any other than a shard's is ignored. */
@@ -485,10 +500,10 @@ export class LogRecords implements LayoutRoutes {
     const shard = Number(parts.shard);
     const shards = this.#entriesOf(Number(parts.layout ?? 0));
     if (value === undefined) shards.delete(shard);
-    else this.#set(shards, shard, decodeRecord(value), revision);
+    else this.#setIfNewer(shards, shard, decodeRecord(value), revision);
   }
 
-  #set(
+  #setIfNewer(
     shards: ShardEntries,
     shard: number,
     record: ShardRecord | undefined,
@@ -502,7 +517,7 @@ export class LogRecords implements LayoutRoutes {
   /**
    * Updates the number of shards. If a restore has lost all their records, the last number stays.
    */
-  #noteLayout(): void {
+  #updateShardCount(): void {
     const known = this.layout ?? this.#shards.values().find((it) => it.record)?.record;
     if (known !== undefined) {
       this.#shardCount = known.shards;
@@ -518,14 +533,15 @@ export class LogRecords implements LayoutRoutes {
 
   /** Tells the listeners once for all writes of a batch. */
   #notifyListenersSoon(): void {
-    if (this.#isChangeDue) return;
-    this.#isChangeDue = true;
+    if (this.#isNotifyDue) return;
+    this.#isNotifyDue = true;
     queueMicrotask(() => {
-      this.#isChangeDue = false;
+      this.#isNotifyDue = false;
       this.#notifyListeners();
     });
   }
 
+  /** Passes on the changes of a range until the signal aborts, and restarts a watch that ends. */
   async #follow(
     table: string,
     range: TableRange,

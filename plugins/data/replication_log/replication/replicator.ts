@@ -7,8 +7,14 @@
  * shards, and then `apply`, which applies what is committed.
  *
  * Each shard has a _copy_, this node's log of entries, and a _state_, which applies them. On the
- * primary it also has a _leader_, which tracks the followers, and a _term_, which takes new entries.
- * A _learner_ is a follower that is still catching up. An idle shard _sleeps_: ticks skip it.
+ * primary it also has a _leader_, which tracks the followers, and a _term_, which takes new
+ * entries. A _learner_ is a follower that is still catching up. An idle shard _sleeps_: ticks skip
+ * it.
+ *
+ * A `problem` makes this node refuse appends. One of the disk or of a checkpoint may pass, and is
+ * retried. A _failure_ is final: the log stops here until the node restarts.
+ *
+ * Public methods without a comment implement `ShardOwner` (shard.ts), which describes them.
  */
 import {
   type CopyWrite,
@@ -98,11 +104,12 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   /** Mirrors `#stopped.signal.aborted`, which is too slow to read for each message. */
   #isStopped = false;
   /** Signalled when a write to the journal has ended. */
-  readonly #writes = new Condition();
+  readonly #writeEnded = new Condition();
   /** The number of writes in flight, by shard. */
-  readonly #writing: number[];
+  readonly #writesInFlight: number[];
   /** By shard: the ticks left until it sleeps. See `awakeTicks`. */
   readonly #ticksLeft: number[];
+  /** True if all shards sleep. */
   #isAsleep = false;
   /** True during `attach`. Nothing is flushed then, since the journal takes no writes yet. */
   #isAttaching = false;
@@ -117,8 +124,9 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   #outbox: { readonly node: string; readonly messages: ShardMessage[] }[] = [];
   /** The name of this generation in messages. */
   #route = "";
+  /** Undefined for a memory-only log, and before `open`. */
   #disk: LogDisk | undefined;
-  #compacting: Promise<void> | undefined;
+  #runningCheckpoint: Promise<void> | undefined;
   #checkpointProblem: string | undefined;
   /** Why this node has stopped hosting the log for good. */
   #failure: string | undefined;
@@ -138,7 +146,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       { length: dependencies.shards },
       (_, number) => new Shard(this, number),
     );
-    this.#writing = this.shards.map(() => 0);
+    this.#writesInFlight = this.shards.map(() => 0);
     this.#ticksLeft = this.shards.map(() => 0);
     this.#isDirty = this.shards.map(() => false);
     this.snapshots = new Snapshots(this);
@@ -167,7 +175,10 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     return this.#disk?.takeSlowness() ?? false;
   }
 
-  /** Reads the journal, up to any damage. @throws as {@linkcode LogDisk.open}; `invalid_argument`. */
+  /**
+   * Reads the journal, up to any damage.
+   * @throws as {@linkcode LogDisk.open}; `invalid_argument` if it was stored with more shards.
+   */
   async open(generation: number, isResharded: boolean): Promise<void> {
     this.#route = generationName(this.name, generation);
     await this.#openDisk(generation, isResharded);
@@ -194,7 +205,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   async applyDelayed(shard: Shard): Promise<void> {
     while (shard.isDelayed) {
       await orAborted(shard.afterDelay(), this.#stopped.signal);
-      this.#advance(shard);
+      this.#applyCommitted(shard);
       this.#stopped.signal.throwIfAborted();
     }
   }
@@ -232,7 +243,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
 
   flushLater(shard: Shard): void {
     this.#wake(shard);
-    this.#markDirty(shard);
+    this.#addDirtyAndScheduleFlush(shard);
   }
 
   confirmPrimary(shard: Shard): Promise<void> | undefined {
@@ -258,14 +269,14 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
 
   async written(shard: Shard): Promise<void> {
     this.flushLater(shard);
-    const isWritten = () => !shard.copy.hasWrite && this.#writing[shard.number] === 0;
-    if (this.isDurable) await this.#writes.until(isWritten, this.#stopped.signal);
+    const isWritten = () => !shard.copy.hasWrite && this.#writesInFlight[shard.number] === 0;
+    if (this.isDurable) await this.#writeEnded.until(isWritten, this.#stopped.signal);
   }
 
   /** Handles a message from another host. */
   receive(node: string, shard: Shard, message: ShardMessage): void {
     if (this.#isStopped) return;
-    // The messages of read leases do not wake the shard.
+    // The messages of read leases ask and answer whether a copy is current. They wake no shard.
     if (message.kind === "vouch") return this.reads.handleQuestion(node, message);
     if (message.kind === "vouched") return this.reads.handleAnswer(node, message);
     this.#wake(shard);
@@ -281,13 +292,13 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
         shard.catchUp.handleAck(node, message.matched);
         const needsStep = shard.leader?.handleAck(node, message);
         if (needsStep) this.planLater(shard);
-        this.#advance(shard);
+        this.#applyCommitted(shard);
         if (shard.leader?.hasAppends) this.flushLater(shard);
         return;
       }
       case "commit":
         shard.copy.handleCommit(message);
-        return this.#advance(shard);
+        return this.#applyCommitted(shard);
       case "reject":
         shard.catchUp.handleLoss(node);
         this.#handleReject(shard, node, message);
@@ -322,6 +333,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.#checkpointIfDue();
   }
 
+  /** The first half of a flush: starts the dirty shards' writes, and queues their messages. */
   collect(): void {
     if (this.#isStopped || this.#isAttaching) return;
     const shards = this.#dirty;
@@ -342,7 +354,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       shard.leader?.takeAppends(canSend, this.#queue, shard.catchUp.admit);
       shard.catchUp.releaseUnused();
       // The acknowledgement may make a learner the primary, so it applies its backlog first.
-      if (shard.isCatchingUp) this.#advance(shard);
+      if (shard.isCatchingUp) this.#applyCommitted(shard);
+      // Withholding the acknowledgement slows the primary down until this state has caught up.
       const ack = shard.isBacklogged ? undefined : shard.copy.takeAck();
       if (ack !== undefined) this.#queue(shard.primaryNode!, ack);
     }
@@ -352,14 +365,15 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     for (const { node, messages } of outbox) channel.queueBatch(node, this.#route, messages);
   }
 
+  /** The second half of a flush: applies what the collected shards have committed. */
   apply(): void {
-    for (const shard of this.#collected) this.#advance(shard);
+    for (const shard of this.#collected) this.#applyCommitted(shard);
   }
 
   /** Ends all terms. The checkpoint only shortens the next start: the journal has everything. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stop("this node stopped hosting it");
-    await this.#compacting;
+    await this.#runningCheckpoint;
     if (this.#disk !== undefined && this.problem === undefined) {
       await Promise.allSettled(this.shards.map((it) => it.checkpoint()));
     }
@@ -416,7 +430,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     const isDamaged = this.#disk?.damage !== undefined;
     // Entries that the only member has stored are committed, although it has not noted that yet.
     if (isDamaged && shard.record?.members.length === 1) shard.copy.commitTo(shard.copy.log.last);
-    this.#advance(shard);
+    this.#applyCommitted(shard);
   }
 
   #wake(shard: Shard): void {
@@ -424,7 +438,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.#isAsleep = false;
   }
 
-  #markDirty(shard: Shard): void {
+  #addDirtyAndScheduleFlush(shard: Shard): void {
     const { flusher } = this.#dependencies;
     this.#addDirty(shard);
     // New entries must wait for the next fdatasync anyway, so they gather until this one is done.
@@ -455,6 +469,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     if (this.#dirty.length > 0) this.#dependencies.flusher.flushSoon(this);
   }
 
+  /** Adds a message to the next flush. It is a field, so that it can be passed as a callback. */
   readonly #queue = (node: string, message: ShardMessage): void => {
     const queued = this.#outbox.find((it) => it.node === node);
     if (queued === undefined) this.#outbox.push({ node, messages: [message] });
@@ -470,7 +485,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
         const write = shard.copy.takeWrite();
         room -= copyWriteBytes(write);
         writes.push(write);
-        this.#writing[shard.number]++;
+        this.#writesInFlight[shard.number]++;
       }
       if (shard.copy.hasWrite) this.#addDirty(shard);
     }
@@ -483,19 +498,19 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
 
   #handleWritten(writes: readonly CopyWrite[]): void {
     for (const { shard } of writes) {
-      this.#writing[shard]--;
+      this.#writesInFlight[shard]--;
       this.shards[shard].copy.handleWritten();
       this.#wake(this.shards[shard]);
       this.#addDirty(this.shards[shard]);
     }
     this.#dependencies.flusher.flushSoon(this);
-    this.#writes.changed();
+    this.#writeEnded.changed();
     this.#updateRefusal();
     // A failed checkpoint is retried at ticks, not after every write.
     if (this.#checkpointProblem === undefined) this.#checkpointIfDue();
   }
 
-  #advance(shard: Shard): void {
+  #applyCommitted(shard: Shard): void {
     if (this.#isStopped) return;
     this.#dependencies.sampler.handleProgress(shard);
     try {
@@ -526,6 +541,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   #updateRefusal(): void {
     const { problem } = this;
     const hasProblem = problem !== undefined;
+    // The refusal keeps the text of the first problem, even if another follows.
     const hadProblem = this.#refusal !== undefined;
     if (hasProblem === hadProblem) return;
     this.#refusal = problem === undefined ? undefined : new MycnetError(
@@ -538,17 +554,18 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
 
   #checkpointIfDue(): void {
     const disk = this.#disk;
-    if (!disk?.wantsCheckpoint || this.#compacting || this.#isStopped) return;
-    this.#compacting = disk.compact().then(() => {
+    if (!disk?.wantsCheckpoint || this.#runningCheckpoint || this.#isStopped) return;
+    this.#runningCheckpoint = disk.compact().then(() => {
       this.#checkpointProblem = undefined;
     }, (error) => {
       if (error === this.#stopped.signal.reason) return;
       this.#checkpointProblem = `its state cannot be stored: ${textOf(error)}`;
       const fields = { log: this.name, ...errorFields(error) };
       this.#log.say("error", "Could not store a checkpoint of the shards; retrying.", fields);
-    }).finally(() => this.#compacting = undefined);
+    }).finally(() => this.#runningCheckpoint = undefined);
   }
 
+  /** Stops hosting the log on this node for good. */
   #fail(what: string, error: unknown): void {
     if (this.#isStopped) return;
     this.#failure = `${what} (${textOf(error)}); fix the cause and restart the node`;

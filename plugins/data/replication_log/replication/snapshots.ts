@@ -6,6 +6,9 @@
  * the receiver's window (flow_control/window.ts). A final empty step installs the new copy. An
  * empty state needs only one step, and waits for no other transfer.
  *
+ * The class plays both sides. `handleSnapshot`, `isLoading` and `forget` are the receiver, and all
+ * else is the sender. A transfer is identified by `copy`, the random id of the new copy.
+ *
  * A transfer that stalls is abandoned, and the primary starts again by asking what the follower
  * has.
  */
@@ -29,7 +32,9 @@ const stepMs = 15_000;
 const retryMs = 500;
 /** A transfer is failing after this many attempts in a row. */
 const maxFailures = 3;
-/** The step with which a receiver refuses a transfer. */
+/**
+ * The step with which a receiver refuses a transfer. No real step gets as high as this or the next.
+ */
 const refusedStep = 2 ** 31 - 1;
 /** The only step of the transfer of an empty state. */
 const emptyStep = 2 ** 31 - 2;
@@ -50,7 +55,7 @@ export class Snapshots {
   readonly #log: RateLimitedLogger;
   /** By the id of the new copy. */
   readonly #outgoing = new Map<number, Outgoing>();
-  /** The shards that wait for a transfer to end. */
+  /** The shards whose transfer cannot start until another has ended. */
   readonly #waiting = new Set<Shard>();
   /** The id and next step of the copy that each shard is loading. */
   readonly #incoming = new Map<Shard, { readonly copy: number; step: number }>();
@@ -68,8 +73,8 @@ export class Snapshots {
     for (const { node, needsSnapshot } of shard.leader?.followers ?? []) {
       if (!needsSnapshot || shard.snapshots.has(node) || !isUp(node)) continue;
       if (this.waitsForRoom(shard, node)) continue;
-      if (shard.isEmpty) void this.#send(shard, node, emptyStep);
-      else if (this.#mayStart(shard, node)) void this.#send(shard, node, 0);
+      if (shard.isEmpty) void this.#runTransfer(shard, node, emptyStep);
+      else if (this.#mayStart(shard, node)) void this.#runTransfer(shard, node, 0);
       else this.#waiting.add(shard);
     }
   }
@@ -89,6 +94,7 @@ export class Snapshots {
       const isRetried = failures !== undefined && follower.needsSnapshot;
       if (!isRetried && !shard.snapshots.has(follower.node)) return [];
       const sentBytes = shard.snapshotBytes.get(follower) ?? 0;
+      // A transfer that has got further than all failed attempts is making progress.
       const isFailing = failures !== undefined && failures.count >= maxFailures &&
         sentBytes <= failures.sentBytes;
       return {
@@ -145,6 +151,7 @@ export class Snapshots {
     const answer = (step: number) =>
       this.#owner.send(node, { kind: "loaded", shard: shard.number, copy, step });
     if (incoming?.copy !== copy) return answer(refusedStep);
+    // Any other step than the expected one is a duplicate, or follows a lost one.
     if (incoming.step !== step) return;
     incoming.step++;
     // Another transfer may start during any wait below, and then this one must have no effect.
@@ -172,10 +179,11 @@ export class Snapshots {
 
   /** A shard that cannot answer without the copy does not wait for the snapshots of other logs. */
   #mayStart(shard: Shard, node: string): boolean {
-    if (this.#isFull) return false;
+    if (this.#hasMaxTransfers) return false;
     return shard.needsCopy || this.#owner.windows.to(node).admitsSnapshot(this.#wakeWaiting);
   }
 
+  /** Schedules placement steps for some waiting shards, which then try to `start` again. */
   readonly #wakeWaiting = (): void => {
     for (const next of this.#waiting.values().take(maxTransfers)) {
       this.#waiting.delete(next);
@@ -183,14 +191,14 @@ export class Snapshots {
     }
   };
 
-  get #isFull(): boolean {
+  get #hasMaxTransfers(): boolean {
     let transfers = 0;
     for (const { step } of this.#outgoing.values()) if (step < emptyStep) transfers++;
     return transfers >= maxTransfers;
   }
 
   /** Runs one transfer, from `step` 0 or `emptyStep`. After a failure, placement starts another. */
-  async #send(shard: Shard, node: string, step: number): Promise<void> {
+  async #runTransfer(shard: Shard, node: string, step: number): Promise<void> {
     const { host, name } = this.#owner;
     const leader = shard.leader!;
     const follower = leader.progressOf(node)!;
@@ -203,7 +211,7 @@ export class Snapshots {
       using _counted = step === emptyStep
         ? undefined
         : this.#owner.windows.to(node).countSnapshot();
-      const sequence = await this.#transfer(shard, outgoing, copy, signal);
+      const sequence = await this.#sendSteps(shard, outgoing, copy, signal);
       this.#failures.delete(follower);
       leader.handleInstalled(node, copy, sequence);
       // After an empty state, the follower's next acknowledgement triggers placement.
@@ -233,7 +241,7 @@ export class Snapshots {
   }
 
   /** Sends all steps, and returns the snapshot's sequence number. */
-  async #transfer(
+  async #sendSteps(
     shard: Shard,
     outgoing: Outgoing,
     copy: number,

@@ -8,6 +8,12 @@
  * A follower is either a _backup_, which is in sync and counts for commits, or a _learner_, which
  * is still catching up. The shard's _record_, in the coordination store, lists its in-sync copies.
  * A copy's id is 0 while this host has none.
+ *
+ * A term starts in two stages. `lead` creates the `leader` and the `term`, and replication begins.
+ * Once the entries of earlier terms are applied, the state is told to lead, and only then is
+ * `primary` set. `resign` ends both.
+ *
+ * A copy is replaced by a snapshot in three steps: `discard`, `load` for each chunk, and `install`.
  */
 import {
   type FollowerProgress,
@@ -111,18 +117,22 @@ export class Shard {
     64,
     "operations are waiting for the state of a shard",
   );
+  /** This shard's part of the node's budget for entries that are kept for absent hosts. */
   readonly #absentShare: BudgetShare;
+  /** Likewise, for entries that followers still need. See `#trim`. */
   readonly #learnerShare: BudgetShare;
   /** True if applied entries are retained, and counted in the two shares. */
   #retainsEntries = false;
   #retainBytes = 0;
   #state: ShardState | undefined;
   #applied = 0;
+  /** The last entry that the stored state includes. */
   #checkpointed = 0;
   /** What the next entry waits for, if the state has delayed it. */
   #delay: Promise<unknown> | undefined;
   #term: Term | undefined;
-  #isLeading = false;
+  /** True once the state has been told to lead in the current term. */
+  #isServing = false;
   #isEmpty = false;
 
   constructor(owner: ShardOwner, number: number) {
@@ -189,7 +199,7 @@ export class Shard {
 
   /** The current term, once the state has been told to lead. */
   get primary(): Term | undefined {
-    return this.#isLeading ? this.#term : undefined;
+    return this.#isServing ? this.#term : undefined;
   }
 
   /** The learner for which this primary's writes wait now. */
@@ -201,7 +211,7 @@ export class Shard {
 
   /** Keeps a term from starting to serve, if it has not yet, because the shard is about to move. */
   withholdTerm(): void {
-    if (this.#term !== undefined && !this.#isLeading) this.#term.isEnding = true;
+    if (this.#term !== undefined && !this.#isServing) this.#term.isEnding = true;
   }
 
   /** Sets `record` to the one that the journal has stored. */
@@ -236,6 +246,7 @@ export class Shard {
    * operator has to accept a loss.
    */
   markOutOfSync(): void {
+    // The new id also serves as the lineage, so the copy matches no record and no other copy.
     const id = this.#applied === 0 ? 0 : randomId(this.#owner.host);
     this.copy.replace(id, id, this.#applied, 0);
   }
@@ -281,11 +292,11 @@ export class Shard {
       refusal: () => this.refusal ?? this.#owner.refusal(),
       changed: () => {
         this.#owner.flushLater(this);
-        this.#handleWork();
+        this.#stepIfPostponed();
       },
       confirm: () => {
         const confirming = this.#owner.confirmPrimary(this);
-        if (confirming !== undefined) this.#handleWork();
+        if (confirming !== undefined) this.#stepIfPostponed();
         return confirming;
       },
       hasWaitingReads: () => this.#owner.hasWaitingReads(this),
@@ -295,7 +306,7 @@ export class Shard {
     this.#owner.flushLater(this);
   }
 
-  #handleWork(): void {
+  #stepIfPostponed(): void {
     if (!this.needsStepOnWork) return;
     this.needsStepOnWork = false;
     this.#owner.planLater(this);
@@ -308,7 +319,7 @@ export class Shard {
     this.leader = undefined;
     this.#term = undefined;
     this.refusal = undefined;
-    this.#isLeading = false;
+    this.#isServing = false;
     this.mayLead = false;
     this.snapshots.clear();
     term.end(reason);
@@ -324,24 +335,25 @@ export class Shard {
     const { copy, leader } = this;
     leader?.advance();
     // A new shard applies nothing yet, so that its first backups have no checkpoint to store.
+    // `start` is the term's first entry, so it is 1 only in a shard's first term.
     const awaitsFirstBackups = leader?.start === 1 && !this.mayLead;
     // `heldAt` is set while the state has asked that later entries wait.
     const last = awaitsFirstBackups ? 0 : Math.min(copy.applicable, leader?.heldAt ?? Infinity);
     const wasBacklogged = this.isBacklogged;
     const delay = this.#applyUpTo(last);
-    if (delay !== undefined && delay !== this.#delay) delay.then(this.#resume, this.#resume);
+    if (delay !== undefined && delay !== this.#delay) delay.then(this.#reflush, this.#reflush);
     this.#delay = delay;
-    if (wasBacklogged && !this.isBacklogged) this.#resume(); // It owes an acknowledgement.
+    if (wasBacklogged && !this.isBacklogged) this.#reflush(); // It owes an acknowledgement.
     if (leader !== undefined) this.#term!.settle(this.#applied);
     this.#trim();
     const hasAppliedEarlierTerms = leader !== undefined && this.#applied >= leader.start;
-    if (hasAppliedEarlierTerms && !this.#isLeading) this.#startServing();
+    if (hasAppliedEarlierTerms && !this.#isServing) this.#startServing();
   }
 
   /** Tells the state to lead, unless the shard waits for its first backups or is about to move. */
   #startServing(): void {
     if (!this.mayLead || this.#term?.isEnding) return;
-    this.#isLeading = true;
+    this.#isServing = true;
     this.state.lead?.(this.#term!);
     this.#owner.planLater(this);
     this.#reportTakeover(this.#term?.previous);
@@ -352,13 +364,15 @@ export class Shard {
     await this.#delay?.catch(() => {});
   }
 
-  readonly #resume = (): void => this.#owner.flushLater(this);
+  /** Schedules another flush, which applies delayed entries and sends an owed acknowledgement. */
+  readonly #reflush = (): void => this.#owner.flushLater(this);
 
   /** Returns the state's promise if it has delayed an entry. */
   #applyUpTo(last: number): Promise<unknown> | undefined {
     while (this.#applied < last) {
       const entry = this.copy.log.entryAt(this.#applied + 1);
-      const mayWait = entry.length > 0 && !this.#isLeading;
+      // An empty entry belongs to the protocol, and the state never sees it.
+      const mayWait = entry.length > 0 && !this.#isServing;
       const delay = mayWait ? this.state.delayApply?.(entry) : undefined;
       if (delay !== undefined) return delay;
       this.#applied++;
@@ -408,7 +422,7 @@ export class Shard {
       const lagBytes = log.bytesBetween(position, this.#applied);
       // Keeping entries is cheaper than sending another snapshot, up to that snapshot's size.
       const isWorthKeeping = lagBytes <= learnerBytes ||
-        lagBytes <= learnerBytes + this.#creditOf(follower);
+        lagBytes <= learnerBytes + this.#snapshotCreditOf(follower);
       if (isWorthKeeping && lagBytes <= this.#learnerShare.maxBytes) slowest = position;
     }
     return slowest;
@@ -422,7 +436,7 @@ export class Shard {
     return matched === 0 ? this.copy.log.base : matched;
   }
 
-  #creditOf(follower: FollowerProgress): number {
+  #snapshotCreditOf(follower: FollowerProgress): number {
     return Math.min(maxSnapshotCredit, this.snapshotBytes.get(follower) ?? 0);
   }
 
@@ -512,7 +526,7 @@ export class Shard {
   }
 }
 
-/** Returns a random id for a copy or a history. */
+/** Returns a random id for a copy or a history. It is a safe integer, and never 0 ("no copy"). */
 export function randomId(host: Host): number {
   const view = new DataView(host.randomBytes(8).buffer);
   return Number(view.getBigUint64(0) >> 12n) + 1;

@@ -11,6 +11,9 @@
  * A row is either in its bundle or on its own. It joins only when it is created, and never returns
  * once it has left. So no write has to look for an earlier row, and rows of earlier releases need
  * no conversion. A backup file has single rows only.
+ *
+ * For example, with the stem `done/12`, the rows `done/120` and `done/121` are stored as the one
+ * row `done/12*`, whose value is `["0", value, "1", value]`.
  */
 import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
 import { copyOf } from "../../../../core/mod.ts";
@@ -129,7 +132,7 @@ export class BundledRows implements ShardRows {
     const name = key.slice(stem.length);
     // The key may come from a user, as a job's id does, and must not reveal the bundle itself.
     if (name === marker) return undefined;
-    return this.#read(stem).get(name) ?? this.#stored.get(key);
+    return this.#bundleOf(stem).get(name) ?? this.#stored.get(key);
   }
 
   *scan(prefix: string, after: string): Generator<StoredRow> {
@@ -143,6 +146,7 @@ export class BundledRows implements ShardRows {
       while (members.length > 0 && keyOf(members.at(-1)!) < key) yield members.pop()!;
       if (isBundle(this.#bundling, key)) {
         members = unbundle(this.#bundling, row).filter(isWanted).reverse();
+        //
       } else if (start === after || isWanted(row)) {
         yield row;
       }
@@ -157,7 +161,7 @@ export class BundledRows implements ShardRows {
     const reading = this.#cache.get(stem) ? undefined : stored.prefetch?.(stem + marker);
     // Until the bundle is read, the row may be in either place, so both are read at once.
     if (reading !== undefined) return Promise.all([reading, stored.prefetch!(key)]);
-    const isMember = this.#read(stem).get(key.slice(stem.length)) !== undefined;
+    const isMember = this.#bundleOf(stem).get(key.slice(stem.length)) !== undefined;
     return isMember ? undefined : stored.prefetch?.(key);
   }
 
@@ -192,11 +196,12 @@ export class BundledRows implements ShardRows {
     let rewrittenBytes = 0;
     for (const [stem, stemWrites] of byStem) {
       const { key, isNew } = stemWrites[0];
+      // Creating the first member of a stem shows that there is no bundle yet, which saves a read.
       const isNewBundle = isNew === true && this.#bundling.first?.test(key) === true;
-      const bundle = isNewBundle ? this.#cache.set(stem, new Bundle()) : this.#read(stem);
+      const bundle = isNewBundle ? this.#cache.set(stem, new Bundle()) : this.#bundleOf(stem);
       rewrittenBytes += bundle.bytes;
       if (rewrittenBytes <= bundleLimits.rewrittenBytes) {
-        this.#change(stem, bundle, stemWrites, rows);
+        this.#applyToBundle(stem, bundle, stemWrites, rows);
       } else {
         this.#moveOut(stem, bundle, stemWrites);
         rows.push(...stemWrites);
@@ -206,7 +211,12 @@ export class BundledRows implements ShardRows {
   }
 
   /** Applies writes to their bundle, and adds the writes of the stored rows to `rows`. */
-  #change(stem: string, bundle: Bundle, writes: readonly RowWrite[], rows: RowWrite[]): void {
+  #applyToBundle(
+    stem: string,
+    bundle: Bundle,
+    writes: readonly RowWrite[],
+    rows: RowWrite[],
+  ): void {
     let hasChanged = false;
     for (const write of writes) {
       const { key, value, isNew } = write;
@@ -247,7 +257,7 @@ export class BundledRows implements ShardRows {
     return this.#stem.test(key) ? key.slice(0, this.#stem.lastIndex) : undefined;
   }
 
-  #read(stem: string): Bundle {
+  #bundleOf(stem: string): Bundle {
     return this.#cache.get(stem) ??
       this.#cache.set(stem, new Bundle(this.#stored.get(stem + marker)));
   }

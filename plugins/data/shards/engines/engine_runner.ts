@@ -6,6 +6,10 @@
  * retries from stored results, and holds answers until they are committed. Towards the engine, it
  * provides the `EngineShard`. The engine is restarted after each restore or repair, because its
  * memory would be out of date.
+ *
+ * The class has two halves. The methods up to `committed` are called by the runtime. `#shardFor`
+ * and those below it are called by the engine. A call goes through `call`, then `#runLater` if it
+ * must wait for the disk, and then `#run`.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
@@ -87,6 +91,9 @@ export class EngineRunner implements CallRunner, TermPart {
   readonly #ownWrites = new WeakSet<readonly Row[]>();
   /** By key: resolves when the key's last waiting call may run. Calls wait for rows to be read. */
   readonly #turns = new Map<string, Promise<unknown>>();
+  /**
+   * The present engine, and the controller that stops it. Undefined while the shard is not serving.
+   */
   #running: { readonly engine: ShardEngine; readonly stopping: AbortController } | undefined;
   /** True if the shard has been out of service, other than for a handover. */
   #followsOutage: boolean;
@@ -131,7 +138,7 @@ export class EngineRunner implements CallRunner, TermPart {
       const message = `${this.#type.name} cannot be called in a transaction`;
       throw new CallError("invalid_argument", message);
     }
-    this.#checkRoom(method, context);
+    this.#checkDiskSpace(method, context);
     return await stageRow(this.#type, handler, input, context, staging);
   }
 
@@ -152,20 +159,23 @@ export class EngineRunner implements CallRunner, TermPart {
       .map(([member, value]) => [member, stateVersion, value, changedAt]);
   }
 
-  /** Runs a call once its rows are in memory. The calls of a key run in the order of their arrival. */
+  /**
+   * Runs a call once its rows are in memory. The calls of a key run in the order of their arrival.
+   */
   call(name: string, input: unknown, context: SessionCallContext): Promise<unknown> {
-    this.#checkRoom(name, context);
+    this.#checkDiskSpace(name, context);
     const { key } = context.sessionCall;
     const reading = this.#prefetch(name, input, key);
     // Even if its rows are in memory, it must not overtake a call that still waits for the disk.
     const previous = this.#turns.size > 0 ? this.#turns.get(key) : undefined;
     if (reading === undefined && previous === undefined) return this.#run(name, input, context);
+    // A slow prefetch is not awaited beyond `prefetchMs`. The call then reads synchronously.
     const read = reading && raceTimeout<unknown>(this.#type.host, prefetchMs, reading, () => {});
     return this.#runLater(Promise.all([previous, read]), name, input, context);
   }
 
   /** Refuses new work while disk space is short. Critical calls and retries with a result pass. */
-  #checkRoom(method: string, { priority, sessionCall }: SessionCallContext): void {
+  #checkDiskSpace(method: string, { priority, sessionCall }: SessionCallContext): void {
     const term = this.#term;
     if (priority === "critical" || !this.#definition.newWork?.includes(method)) return;
     if (term.resultOf(sessionCall.client, sessionCall.sequence) === undefined) {
@@ -191,7 +201,9 @@ export class EngineRunner implements CallRunner, TermPart {
     const running = this.#running;
     this.#turns.set(key, turn);
     await turn;
+    // If the map has another promise, a later call waits behind this one, and the entry is its own.
     if (this.#turns.get(key) === turn) this.#turns.delete(key);
+    // A new `#running` object means that the engine was restarted during the wait.
     if (this.#running !== running || !this.#term.isOpen) throw this.#term.notOwner(false);
     if (context.deadline() <= 0) {
       const message = `the deadline passed while ${this.#type.name}/${key} was read from disk`;
@@ -213,6 +225,7 @@ export class EngineRunner implements CallRunner, TermPart {
     }
   }
 
+  /** Returns the result that an earlier attempt has stored. @throws if that has been dropped. */
   #storedResult({ sessionCall }: SessionCallContext): Uint8Array | undefined {
     const result = this.#term.resultOf(sessionCall.client, sessionCall.sequence);
     if (result === "gone") throw new CallError("answer_gone", "this call is a late duplicate");
@@ -260,6 +273,7 @@ export class EngineRunner implements CallRunner, TermPart {
     const type = this.#type;
     const term = this.#term;
     const { bundling } = this.#definition;
+    // How the term's `RunningHandlers` count the engine's background work, so that a move can wait.
     const singleWork = { readOnly: false, isSynchronous: false, recentMs: 0 };
     const repeatableWork = { ...singleWork, isRepeatable: true };
     const stored = this.#storedRows(signal);
@@ -276,6 +290,8 @@ export class EngineRunner implements CallRunner, TermPart {
       number: term.primary.shard,
       mayFollowCrash: term.mayFollowCrash,
       isPaused: term.restore.isPaused,
+      // It changes when the shard loses data or is restored, so the engine can tell older work
+      // apart.
       history: `${term.primary.lineage}/${term.restore.run}`,
       endSubscriptions: (key) => this.#subscriptions.end(key),
       incoming: new CommittedWork(type.host, this.#outcomes, this.#followsOutage),
@@ -316,6 +332,7 @@ export class EngineRunner implements CallRunner, TermPart {
     return this.#queries.run(request, (step) => step(read));
   }
 
+  /** Returns the engine's rows as they are stored, without bundling. */
   #storedRows(signal: AbortSignal): ShardRows {
     const term = this.#term;
     return {
@@ -336,6 +353,7 @@ export class EngineRunner implements CallRunner, TermPart {
     };
   }
 
+  /** Appends an engine's writes as one change, with the result of the call that has made them. */
   #write(writes: Iterable<RowWrite>, call: CallResult | undefined): void {
     const time = this.#type.host.wallTime();
     const rows: Row[] = [];

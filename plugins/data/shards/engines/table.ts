@@ -3,13 +3,18 @@
  * - A write buffer. Reads see the buffered writes, and `flush` appends them as one atomic change.
  * - Ordered indexes. An _index_ is the set of keys that are equal up to their last slash. Its first
  *   entries, the _head_, are cached, so that taking the first entry rarely reads the store.
+ *
+ * Change the entries of an index only with `insert` and `remove`, which keep its head current.
+ * `set` and `create` do not. An index is named by its keys' prefix with the slash, as `delayed/`.
  */
 import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
 import { copyOf, shortLived } from "../../../../core/mod.ts";
 import type { RowLayout } from "./row_layout.ts";
 import { allPrefetched, type CallResult, type RowWrite, type ShardRows } from "./engine.ts";
 
-/** The number of an index's first entries that are read at a time. Twice as many may be in memory. */
+/**
+ * The number of an index's first entries that are read at a time. Twice as many may be in memory.
+ */
 const pageRows = 512;
 /** The rows that `prefetchSeries` reads at a time: few at first, since they may be large. */
 const firstGroupRows = 4;
@@ -23,7 +28,10 @@ export type TableRow<T> = readonly [key: string, value: T];
 /** The cached first entries of an index, in order. */
 interface IndexHead {
   readonly rows: TableRow<unknown>[];
-  /** All entries up to this key are in `rows`. Undefined if `rows` has the whole index. */
+  /**
+   * All entries up to this key are in `rows`. Undefined if `rows` has the whole index. It starts as
+   * the index's name, which sorts before all entries.
+   */
   last: string | undefined;
 }
 
@@ -60,6 +68,7 @@ export class Table {
   #writes = new Map<string, BufferedRow>();
   readonly #heads = new Map<string, IndexHead>();
 
+  /** @param layouts store the objects under some prefixes as arrays, without their field names. */
   constructor(rows: ShardRows, prefix: string, layouts: readonly RowLayout<unknown>[]) {
     this.#layouts = layouts;
     this.#rows = rows;
@@ -122,7 +131,7 @@ export class Table {
   /** Returns the first entry of an index, mostly from memory. */
   first<T>(index: string): TableRow<T> | undefined {
     const head = this.#headOfIndex(index);
-    if (head.rows.length === 0) this.#extend(index, head);
+    if (head.rows.length === 0) this.#extendHead(index, head);
     return head.rows[0] as TableRow<T> | undefined;
   }
 
@@ -143,7 +152,7 @@ export class Table {
     const head = this.#headOfIndex(index);
     const wanted = Math.min(count, pageRows);
     const followHead = (): Promise<unknown> | undefined => {
-      if (head.rows.length < wanted) this.#extend(index, head);
+      if (head.rows.length < wanted) this.#extendHead(index, head);
       return follow(head.rows.slice(0, wanted) as TableRow<T>[]);
     };
     if (head.rows.length >= wanted || head.last === undefined) return followHead();
@@ -266,7 +275,7 @@ export class Table {
     for (const layout of this.#layouts) if (key.startsWith(layout.prefix)) return layout;
   }
 
-  /** The shard copies the bytes into its row, so they need no buffer of their own. */
+  /** `encodeShared` reuses its buffer, so the bytes are copied until the shard has taken them. */
   #encode(key: string, value: unknown): Uint8Array {
     return copyOf(encodeShared(this.#layoutOf(key)?.pack(value) ?? value));
   }
@@ -281,7 +290,7 @@ export class Table {
   }
 
   /** Reads the next page of an index, if it has one. */
-  #extend(index: string, head: IndexHead): void {
+  #extendHead(index: string, head: IndexHead): void {
     if (head.last === undefined) return;
     const page = this.scan(index, head.last, pageRows);
     head.rows.push(...page);

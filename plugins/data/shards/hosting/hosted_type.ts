@@ -7,6 +7,11 @@
  *
  * A _layout_ is one division of the type's keys into shards. During a resharding, the shards of two
  * layouts are open, but only one serves. A _term_ is this node's time as a shard's primary.
+ *
+ * The lookups by key differ in what they demand:
+ * - `#findShard`: any copy on this node, or undefined.
+ * - `#findPrimary`: an open term, or undefined. `#primaryOf` throws instead.
+ * - `#servingPrimary`: also that the type's version suffices, and no restore or repair is running.
  */
 import { type HotKey, HotKeys, recordRow, viewRecord } from "@mycnet/protocols/sessions";
 import {
@@ -56,7 +61,11 @@ import { type Control, controlMethod, withControlMethod } from "../transactions/
 import type { HostedShard, LedShard, ShardDependencies } from "./hosted_shard.ts";
 import { ShardGenerations } from "./shard_generations.ts";
 
-/** Added to the version of a host that has `authorize`, so that it counts as slightly newer. */
+/**
+ * Added to the version of a host that has `authorize`, so that it counts as slightly newer. A
+ * caller that needs `authorize` can then ask for a move to it. It is too small to reach the next
+ * version.
+ */
 const authorizeStep = 2 ** -24;
 const reportedHotKeys = 10;
 
@@ -97,11 +106,12 @@ export class HostedType implements StoredType, AsyncDisposable {
   readonly #clock: CachedClock;
   readonly #routes: LogRoutes;
   readonly #served: AsyncDisposable & ReadinessProbe;
-  readonly #hostLog: () => HostedLog;
+  /** Registers the log. It is kept for `reopen`. */
+  readonly #startHostingLog: () => HostedLog;
   /** Resources that must outlive the shards. They are disposed after the log has closed. */
   readonly #owned = new AsyncDisposableStack();
   readonly #routesWatch: Disposable;
-  #hosted: HostedLog;
+  #hostedLog: HostedLog;
   readonly #stopping = new AbortController();
   readonly stopping: AbortSignal = this.#stopping.signal;
 
@@ -146,17 +156,18 @@ export class HostedType implements StoredType, AsyncDisposable {
           return code.version() + (authorize ? authorizeStep : 0);
         },
       };
-      this.#hostLog = () =>
+      this.#startHostingLog = () =>
         node.log.host(
           log,
           (shard, generation = 0, layout?: ShardLayout) =>
             this.#generations.open(shard, generation, layout),
         );
-      this.#hosted = this.#hostLog();
+      this.#hostedLog = this.#startHostingLog();
     } catch (error) {
       void this.#owned.disposeAsync();
       throw error;
     }
+    // When the routes change, a resharding may have switched, which ends the older layouts.
     const review = (): void => {
       this.#generations.stopBefore(this.#layout);
       features.forEach((it) => it.review?.());
@@ -244,13 +255,13 @@ export class HostedType implements StoredType, AsyncDisposable {
   }
 
   #notPrimary(message: string): CallError {
-    const problem = this.#hosted.hostingProblem();
+    const problem = this.#hostedLog.hostingProblem();
     return notOwner(problem === undefined ? message : `${message}, because ${problem}`, false);
   }
 
   /** Returns why this node or a shard cannot answer yet, or else undefined. */
   notReady(): string | undefined {
-    return this.#hosted.notReady() ?? this.#served.notReady?.();
+    return this.#hostedLog.notReady() ?? this.#served.notReady?.();
   }
 
   /** Returns the current statistics. */
@@ -284,6 +295,7 @@ export class HostedType implements StoredType, AsyncDisposable {
   /** As {@linkcode ShardCopy.flushDeletions}, for one shard at a time. */
   async flushDeletions(): Promise<void> {
     for (const shard of this.#generations.all) {
+      // The shard may have closed while an earlier one was flushed.
       const isOpen = !this.stopping.aborted && this.#generations.all.includes(shard);
       if (isOpen) await shard.copy.flushDeletions();
     }
@@ -292,7 +304,7 @@ export class HostedType implements StoredType, AsyncDisposable {
   /** Closes all shards, and opens them again as after a restart. */
   async reopen(): Promise<void> {
     await this.#close();
-    if (!this.stopping.aborted) this.#hosted = this.#hostLog();
+    if (!this.stopping.aborted) this.#hostedLog = this.#startHostingLog();
   }
 
   /** Hands the shards over first, so that callers are redirected rather than refused. */
@@ -305,7 +317,7 @@ export class HostedType implements StoredType, AsyncDisposable {
 
   async #close(): Promise<void> {
     try {
-      await this.#hosted[Symbol.asyncDispose]();
+      await this.#hostedLog[Symbol.asyncDispose]();
     } finally {
       this.#generations.close();
     }
@@ -354,6 +366,7 @@ export class HostedType implements StoredType, AsyncDisposable {
     return handlers;
   }
 
+  /** Returns a key's encoded state, for `authorize`. Without an engine, any local copy will do. */
   async #stateOf(key: string): Promise<Uint8Array | undefined> {
     if (this.type.hasEngine) return await this.#primaryOf(key).runner.stateOf?.(key);
     const copy = this.#findShard(key)?.copy;
@@ -413,6 +426,7 @@ export class HostedType implements StoredType, AsyncDisposable {
     const { key, version = 1 } = context.sessionCall;
     const shard = this.#findShard(key);
     if (shard?.reader === undefined || shard.primary?.term.isOpen) return undefined;
+    // A newer caller is left to `#servingPrimary`, which refuses it.
     if (version > this.type.definition.version) return undefined;
     const reading = this.#code.readCopy?.(shard.reader, method, input, context);
     if (reading !== undefined) this.#hotKeys.count(key, this.#clock.now());

@@ -6,6 +6,9 @@
  * - For shards: the feature's part of each named primary, one call for each.
  * - For the host: all those parts, in one call.
  * - With `anyCopy`: this node's copies, once they are confirmed to be in sync.
+ *
+ * A remote request goes through `dataHandler`, `answer` and `resultsOf`. A _direct_ request, from
+ * this node's own client, is not encoded and starts at `resultsOf`.
  */
 import { decodeViews, encode } from "@mycnet/protocols/codec";
 import { isAssembled } from "@mycnet/protocols/frame";
@@ -43,6 +46,7 @@ import type { HostedType } from "./hosted_type.ts";
 export interface ServerDependencies {
   readonly hosting: {
     readonly features: FeatureRegistry;
+    /** True once a type that is not hosted counts as retired, and not as still to come. */
     readonly isSettled: boolean;
     find(type: string): HostedType | undefined;
   };
@@ -87,6 +91,7 @@ export function dataHandler(answer: AnswerRequest): MessageHandler {
   return {
     request(exchange, _fields, body) {
       const closed = new AbortController();
+      // The link may reuse the buffer of a body that came in one frame.
       const owned = isAssembled(body) ? body : new Uint8Array(body);
       const { cluster, type, id, tags } = actorOf(exchange.link);
       const from = { cluster, type, id, tags, isOperator: hasOperatorTag(exchange.link.tags) };
@@ -145,18 +150,20 @@ export async function resultsOf(
   }
 
   const rule = feature.rules?.[name] ?? {};
-  const isFromHost = isCheckByHost(dependencies, from, request, rule);
+  const isFromHost = isOpenRequestOfHost(dependencies, from, request, rule);
   if (!isFromHost) authorize(dependencies.policy, from, request, rule);
   const hostedType = findHosted(dependencies, type);
   const targets = request.anyCopy
     ? [await copiesTarget(hostedType, feature, request, rule)]
     : primaryTargets(hostedType, feature, request);
   if (!isFromHost) audit(dependencies.audits, from, request, rule);
+  // The feature does not serve this type, as when an engine holds the type's rows.
   if (!hostedType.features.has(feature)) {
     if (rule.otherwise === undefined) throw holdsOwnRows(type);
     return targets.map(() => rule.otherwise!(type));
   }
 
+  // Only a direct request has this field.
   const isDirect = "admitted" in request;
   const runQuery: RunQuery = (kind, query) =>
     dependencies.queries.run(
@@ -197,7 +204,7 @@ async function copiesTarget(
 
 function inspect(dependencies: ServerDependencies, from: Sender, request: Request): HostFacts {
   const { policy, databases } = dependencies;
-  if (!isCheckByHost(dependencies, from, request, inspectRule)) {
+  if (!isOpenRequestOfHost(dependencies, from, request, inspectRule)) {
     authorize(policy, from, request, inspectRule);
   }
   const { facts } = findHosted(dependencies, request.type);
@@ -208,7 +215,7 @@ function inspect(dependencies: ServerDependencies, from: Sender, request: Reques
  * True if another host of the type asks for something that `isOpenToHosts`. That needs no right to
  * read sessions, since a host is sent copies of the data anyway.
  */
-function isCheckByHost(
+function isOpenRequestOfHost(
   { hosting, log, policy }: ServerDependencies,
   from: Sender,
   { type, shards, input }: Request,
@@ -220,7 +227,14 @@ function isCheckByHost(
   return isHost && policy.refusal(from, "host", type) === undefined;
 }
 
-/** @throws `permission_denied`. */
+/**
+ * Checks the sender's rights. An operator has all. For others, the rule's `access` says:
+ * - `host`: the right to host the type.
+ * - `read or host`: that, or the right to read sessions.
+ * - `read`: the right to read sessions. Only a full node may ask several shards one by one.
+ * - `operate`: the right to read sessions, on a full node.
+ * @throws `permission_denied`.
+ */
 function authorize(
   policy: Policy,
   from: Sender,
@@ -241,6 +255,7 @@ function authorize(
   throw new MycnetError("permission_denied", reason, { remedy });
 }
 
+/** Records a request in the audit log, if its rule says what it reads or writes. */
 function audit(
   audits: Iterable<AuditSink>,
   from: Sender,

@@ -59,10 +59,12 @@ interface Sender {
 
 type StoredSender = [history: string, id: string, sequence: number];
 
+/** The state of one destination's loop. It exists only while the loop runs. */
 interface Delivery {
   /** The undelivered rows of this term. */
   backlog: number;
   problem?: string | undefined;
+  /** The calls that wait until their messages are delivered. */
   readonly waits: DeliveryWaits;
 }
 
@@ -96,6 +98,7 @@ export class Outbox implements TermPart {
     try {
       let name: string | undefined;
       while (this.#term.deliversMessages) {
+        // One row for each destination is enough to start its loop. The scan then skips its others.
         const [row]: Iterable<Row> = this.#term.copy.scan(outboxRowsAfter(name));
         if (row === undefined) return;
         this.#handleRow(row);
@@ -174,7 +177,7 @@ export class Outbox implements TermPart {
       const startedMs = host.now();
       try {
         const { restore } = term;
-        const batch = this.#firstBatch(name);
+        const batch = this.#findOrWriteBatch(name);
         if (batch === undefined) break;
         const { row, first } = batch;
         waits.sending(first);
@@ -183,6 +186,7 @@ export class Outbox implements TermPart {
         waits.delivered();
         host.mark?.("outbox.delivered");
         // A restore may have replaced the outbox meanwhile, so the row may be another batch now.
+        // Each change of the restore state makes a new object.
         if (term.restore !== restore) continue;
         term.write([deletionOf(row.key)]);
         failures = 0;
@@ -190,8 +194,8 @@ export class Outbox implements TermPart {
       } catch (error) {
         waits.giveUp();
         delivery.problem = this.#reportFailure(name, error, failures === 0);
-        // After a long attempt there is no backoff, so that one is waiting when the receiver
-        // returns.
+        // After a long attempt the backoff starts afresh, so that the next attempt is already
+        // waiting when the receiver returns.
         const backoffs = host.now() - startedMs > retries.cap ? 0 : failures;
         failures++;
         await backOff(host, retries, backoffs, term.primary.signal);
@@ -225,7 +229,7 @@ export class Outbox implements TermPart {
   /**
    * Returns the destination's numbered batch. If there is none, it builds one from the oldest rows.
    */
-  #firstBatch(name: string): Batch | undefined {
+  #findOrWriteBatch(name: string): Batch | undefined {
     let limit: BatchLimit<object> | undefined;
     const messages: StoredMessage[] = [];
     const writes: Row[] = [];

@@ -69,6 +69,7 @@ interface RecordSource {
   untilCurrent(prefix: string, isFirst: boolean): Promise<void> | undefined;
   /** Call this in each turn that reads rows. @throws if they may no longer be read. */
   check(): void;
+  /** Converts a record to the hosted state version, without storing it. Only a primary can. */
   migrate(key: string, record: SessionRecord): Promise<SessionRecord>;
 }
 
@@ -137,7 +138,7 @@ export const hostReads: ShardHandlers<HostTarget<Primary, unknown>, ListingReque
     listPages(primaries.map(primarySource), queries, runQuery),
 };
 
-/** The requests that only read. */
+/** The requests that the primary of one shard answers. */
 export const recordReads: ShardHandlers<Primary, RecordReads> = {
   ...scanHandlers(primarySource),
 
@@ -166,6 +167,7 @@ async function total(
   let total = 0;
   for await (const part of parts) {
     total += part;
+    // The database has done the work. The step only charges its time to the query.
     await step(source.check, totalPartMs);
   }
   source.check();
@@ -223,7 +225,7 @@ function listPages(
   });
 }
 
-/** Returns the rows among which a page's records are. */
+/** Returns the range of rows that holds a page's records. It may hold others too. */
 function rowsOfQuery({ prefix, after }: Pick<PageQuery, "prefix" | "after">): RowRange {
   const start = rowPrefix(prefix);
   const from = keyOrder(after) > sortable(start) ? rowPrefix(after) : start;
@@ -234,11 +236,13 @@ function rowsOfQuery({ prefix, after }: Pick<PageQuery, "prefix" | "after">): Ro
 
 async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {
   const { type, copy } = source;
-  const { stateVersion: hosted = 1 } = type.definition.session;
+  const { stateVersion: hostedVersion = 1 } = type.definition.session;
   source.check();
   const { rows, hasMore } = recordsAfter(copy, query);
   const time = type.host.wallTime();
-  const migrates = query.states === "migrated" && (query.stateVersion ?? hosted) === hosted;
+  // A caller with another state version than this host's gets the states as they are stored.
+  const migrates = query.states === "migrated" &&
+    (query.stateVersion ?? hostedVersion) === hostedVersion;
   const sessions: ListedSession[] = [];
   for (const row of rows) {
     const record = viewRecord(row.value);
@@ -248,7 +252,7 @@ async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {
     if (query.hasLateTimer && shown.length === 0) continue;
     const key = sessionOfRow(row.key)!;
     const timers = shown.map(listedTimerOf);
-    const { stateVersion, state } = migrates && record.stateVersion < hosted
+    const { stateVersion, state } = migrates && record.stateVersion < hostedVersion
       ? await source.migrate(key, record)
       : record;
     const bytes = record.state.length;

@@ -6,8 +6,14 @@
  * in-sync copies, and falls back to the owners if that host declines. If an owner is unreachable, a
  * read asks _stand-ins_, other hosts with such copies, instead of waiting for the failover.
  *
- *     ask, askHosts     #askOwners, which retries  ->  #send, one attempt
- *     read, readHosts   #askCopies, then #askOwners
+ *     ask, askAll, askHosts          #askOwners, which retries  ->  #send, one attempt
+ *     read, readHosts                #askCopies, then #askOwners
+ *     readCopies                     #askCopies only
+ *     askAllOnce, askNode, inspect   #send only
+ *     askAnyHost                     askNode, on one host after another
+ *
+ * A request is answered by one shard. An _operation_, in the `...Hosts` methods, is answered by a
+ * host once for all of its shards.
  */
 import { decodeViews, encode } from "@mycnet/protocols/codec";
 import {
@@ -70,6 +76,7 @@ const retries = { initial: 20, cap: 500, least: 0.5 };
 /** The number of shards that are asked at a time. */
 export const concurrentShards = 32;
 
+/** 0, 1, 2 and so on, for `all` to slice. */
 const shardNumbers = Array.from({ length: logLimits.shards }, (_, at) => at);
 
 /** For each type: the host that last answered `askAnyHost`. */
@@ -264,7 +271,7 @@ class ShardClient {
   }
 
   areOnOneHost(shards: readonly number[]): boolean {
-    return this.#hostWithAll(shards) !== undefined;
+    return this.#nearestHostWithAll(shards) !== undefined;
   }
 
   async askNode(node: string, operation: string, input: unknown): Promise<unknown> {
@@ -282,26 +289,28 @@ class ShardClient {
     const untilMs = host.now() + timeoutMs;
     for (let failures = 0;; failures++) {
       const all = this.#routes.hosts?.map((it) => it.node) ?? [];
+      // Linked hosts come first, as they need no dial. Of those, the likeliest to have it come
+      // first.
       const likely = [options.preferred, self.id, lastAnswering.get(this.#routes), ...all]
         .filter((it) => it !== undefined)
         .filter((it) => all.includes(it) && peers.link(it) !== undefined);
       // True while every host has answered that it has nothing.
-      let isCertain = all.length > 0;
+      let allHaveNothing = all.length > 0;
       for (const node of new Set([...likely, ...all])) {
         // Null means that the host has nothing, and undefined that it has not answered.
-        const result = await this.askNode(node, request, input).catch(() => this.#checkWanted());
-        isCertain &&= result === null;
+        const result = await this.askNode(node, request, input).catch(() => this.#throwIfStopped());
+        allHaveNothing &&= result === null;
         if (!result) continue;
         lastAnswering.set(this.#routes, node);
         return result;
       }
-      if (isCertain || isOnce || host.now() >= untilMs) throw options.failure(isCertain);
+      if (allHaveNothing || isOnce || host.now() >= untilMs) throw options.failure(allHaveNothing);
       await backOff(host, retries, failures, signal);
     }
   }
 
   /** Returns the nearest host that has an in-sync copy of each shard. */
-  #hostWithAll(shards: readonly number[]): string | undefined {
+  #nearestHostWithAll(shards: readonly number[]): string | undefined {
     const { host, identity: { self }, peers } = this.#dependencies;
     if (shards.length === 0 || this.ownerOf(shards[0]) === undefined) return undefined;
     if (shards.every((it) => readableCopies(this.#routes, it).includes(self.id))) return self.id;
@@ -329,9 +338,10 @@ class ShardClient {
     requestFor: RequestFor,
     sinceMs: number = this.#dependencies.host.now(),
   ): Promise<HostAnswer<unknown> | undefined> {
-    const node = this.#hostWithAll(shards);
+    const node = this.#nearestHostWithAll(shards);
     if (node === undefined) return undefined;
     const { host, identity: { self } } = this.#dependencies;
+    // That request is better sent by `#askOwners`, which retries it.
     const isRemoteOwner = node !== self.id && shards.every((it) => this.ownerOf(it) === node);
     if (isRemoteOwner) return undefined;
     const { timeoutMs = defaultTimeoutMs, query } = this.#options;
@@ -349,8 +359,8 @@ class ShardClient {
       // The host has found that the answer would be wrong. A primary with older code may not
       // notice.
       if (codeOf(error) === "conflict") throw error;
-      this.#checkWanted();
-      if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
+      this.#throwIfStopped();
+      if (host.now() >= untilMs) throw this.#timeoutError(shards, timeoutMs, error);
       const hasDeclined = isReachable(this.#dependencies, node);
       if (hasDeclined) return undefined;
       return await this.#askCopies(shards, requestFor, sinceMs);
@@ -363,7 +373,7 @@ class ShardClient {
     requestFor: RequestFor,
     sinceMs: number,
   ): Promise<HostAnswer<unknown>[]> {
-    const groups = Map.groupBy(shards, (it) => this.#hostWithAll([it])).values();
+    const groups = Map.groupBy(shards, (it) => this.#nearestHostWithAll([it])).values();
     const answers = await Promise.all(groups.map((it) => this.#askCopies(it, requestFor, sinceMs)));
     return answers.filter((it) => it !== undefined);
   }
@@ -376,7 +386,7 @@ class ShardClient {
     { request, operation, input }: Request,
     timeoutMs: number,
   ): Promise<readonly unknown[]> {
-    this.#checkWanted();
+    this.#throwIfStopped();
     const { deadlines, readDirectly } = this.#dependencies;
     const { admitted, by, query, signal } = this.#options;
     const direct: DirectRequest = {
@@ -424,7 +434,7 @@ class ShardClient {
         if (shards.length === 0) return;
       }
       try {
-        this.#checkWanted();
+        this.#throwIfStopped();
         if (node === undefined) throw noOwner();
         const leftMs = Math.max(Math.min(timeoutMs, minAttemptMs), untilMs - host.now());
         const limitMs = Math.min(kind === "bulk" ? bulkMs : attemptMs, leftMs);
@@ -454,15 +464,16 @@ class ShardClient {
     untilMs: number,
   ): void {
     const { host } = this.#dependencies;
-    this.#checkWanted();
+    this.#throwIfStopped();
     if (!hasTrait(error, "nodeFailure", "closed") || this.#options.isOnce) throw error;
+    // The host's code is too old for the stored state, which a retry does not change.
     if (statedReason(error) === "newer_state") throw error;
     if (isReplaced(this.#routes, this.layout)) throw resharded(this.type);
     // Retrying a query that has waited in a host's queue in vain would only add to the load.
     const hasWaitedLong = untilMs - host.now() < leftAfterShedding * timeoutMs;
     const isShed = codeOf(error) === "overloaded" && hasWaitedLong;
     if (isShed && this.#options.query !== undefined) throw error;
-    if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
+    if (host.now() >= untilMs) throw this.#timeoutError(shards, timeoutMs, error);
   }
 
   /** Waits before a retry. The failures of a former owner do not delay the attempt on a new one. */
@@ -485,7 +496,7 @@ class ShardClient {
     timeoutMs: number,
     kind: RequestKind = "other",
   ): Promise<readonly unknown[]> {
-    this.#checkWanted();
+    this.#throwIfStopped();
     const { by, query, signal } = this.#options;
     const ended = new AbortController();
     const end = (why: string): void => ended.abort(new Error(why));
@@ -503,12 +514,15 @@ class ShardClient {
       if (!shards.every(hasShard)) end("the shard has moved");
     });
     const client = query?.client?.slice(0, 512);
+    // The field is left out for a type that was never resharded.
     const layout = this.layout === 0 ? {} : { layout: this.layout };
     const address = { type: this.type, shards, ...layout };
     const body = encode(
       { ...address, ...request, by, timeoutMs, client } satisfies DataRequest,
     );
     const priority = isBulk(request.request) ? "low" : "normal";
+    // `_deadline` ends the attempt. The messenger's timeout is longer, so that it never fires
+    // first.
     const options = { priority, timeout: timeoutMs + attemptMs, signal: ended.signal } as const;
     const sent = withoutCallContext(() => this.#deliver(owner, body, options));
     const response = decodeViews(await sent) as DataResponse;
@@ -539,14 +553,14 @@ class ShardClient {
   }
 
   /** Throws if the caller has aborted, or the plugin has stopped. */
-  #checkWanted(): void {
+  #throwIfStopped(): void {
     const { signal } = this.#options;
     if (signal?.aborted) throw codeOf(signal.reason) ? signal.reason : abortedError(signal);
     if (!this.#dependencies.signal.aborted) return;
     throw new MycnetError("closed", "this node is stopping or reloading");
   }
 
-  #unanswered(shards: readonly number[], timeoutMs: number, cause: unknown): MycnetError {
+  #timeoutError(shards: readonly number[], timeoutMs: number, cause: unknown): MycnetError {
     const shard = shards.find((it) => this.#routes.isLost(it)) ?? shards[0];
     const { remedy = errorCodes.unavailable } = partsOf(cause, "remedy");
     // An error with its own remedy comes from a host that has answered, so it is the more exact

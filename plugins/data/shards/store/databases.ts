@@ -6,6 +6,10 @@
  * copy opens, the file is converted from an older format, and _rewritten_ if the node's encryption
  * key, the _state key_, has changed. A damaged database is replaced, so users get it from a
  * function.
+ *
+ * A _shrinker_ calls back some time after changes, to merge away deleted rows and return their
+ * space. Its `isIdle` argument says that the changes have stopped, so that the work may be
+ * thorough.
  */
 import type { Databases, Host } from "../../../../core/mod.ts";
 import { isNearReserve } from "../../../shared/storage/disk_reserve.ts";
@@ -63,8 +67,9 @@ export class ShardDatabases implements AsyncDisposable {
   readonly #durable = new Set<StoredType>();
   /** The database of each memory-only type. */
   readonly #memoryFiles = new Map<StoredType, MemoryFile>();
-  /** The database of durable types, and its stand-in on a node that has no folder. */
+  /** The database of durable types, once it is open. */
   #file: DiskFile | undefined;
+  /** Takes the place of `#file` on a node that has no folder. At most one of the two is set. */
   #standIn: { readonly database: ShardDatabase; readonly reason: string } | undefined;
   #rewrite: KeyRewrite | undefined;
   readonly #stopping = new AbortController();
@@ -72,7 +77,7 @@ export class ShardDatabases implements AsyncDisposable {
   constructor(node: DatabaseDependencies) {
     this.#node = node;
     this.#budget = RowBudget.within(node.memoryLimitBytes);
-    this.#shrinker = new Shrinker(node.host, (isIdle) => this.#shrink(isIdle));
+    this.#shrinker = new Shrinker(node.host, (isIdle) => this.#shrinkDisk(isIdle));
     this.#memoryShrinker = new Shrinker(node.host, (isIdle) => this.#shrinkMemory(isIdle));
   }
 
@@ -211,7 +216,7 @@ export class ShardDatabases implements AsyncDisposable {
     return this.#rewrite.ended;
   }
 
-  async #shrink(isIdle: boolean): Promise<void> {
+  async #shrinkDisk(isIdle: boolean): Promise<void> {
     // A repair writes a compact file anyway.
     if (this.#file?.problem !== undefined || !this.#file?.conversion?.isDone) return;
     const database = this.#file.current();
@@ -228,15 +233,15 @@ export class ShardDatabases implements AsyncDisposable {
 
   async #shrinkMemory(isIdle: boolean): Promise<void> {
     if (this.#standIn !== undefined) {
-      await this.#release(this.#standIn.database, this.#durable, isIdle);
+      await this.#freeDeletedRows(this.#standIn.database, this.#durable, isIdle);
     }
     for (const [type, file] of this.#memoryFiles) {
-      await this.#release(file.current(), [type], isIdle);
+      await this.#freeDeletedRows(file.current(), [type], isIdle);
     }
   }
 
   /** Frees the memory of deleted rows. */
-  async #release(
+  async #freeDeletedRows(
     database: ShardDatabase,
     types: Iterable<StoredType>,
     isIdle: boolean,

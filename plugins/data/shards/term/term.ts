@@ -9,6 +9,11 @@
  * A change is `append`ed to the log and the overlay. Once it is committed, `apply` moves it from
  * the overlay to the copy and tells the term's _parts_, such as the outbox and the indexes. A
  * change may carry a _receipt_: its call's result, which a retry gets instead of running again.
+ *
+ * What a term may do:
+ * - `isOpen`: it has not ended, and is not about to move. The other two need this.
+ * - `isActive`: timers fire and messages are delivered. No restore, repair or pause is in the way.
+ * - `isDraining`: a resharding has closed the shard to new calls, but messages are still delivered.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import {
@@ -67,7 +72,7 @@ const busyLogBytes = 2 * 1024 * 1024;
 const maxLogWaits = 128;
 
 /** The errors with which a shard has refused an append. */
-const refusals = new WeakSet<object>();
+const refusalErrors = new WeakSet<object>();
 
 /** The primary's view of a shard. */
 export class Term implements PrimaryTerm {
@@ -83,11 +88,13 @@ export class Term implements PrimaryTerm {
   isOpen = true;
   /** The size of the uncommitted rows and results, in bytes. */
   pendingBytes = 0;
+  /** How far a restore or a resharding has closed the shard. Change it with `setRestore`. */
   restore: RestoreState;
   /** True after the shard has lost data, until its rows are consistent. Nothing is served then. */
   needsRepair: boolean;
   /** A number above all events that the last repaired loss may have included, or 0. */
   repairedEventFloor: number;
+  /** Run on each change before it is appended, and may add rows to it. */
   readonly hooks: WriteHooks<Cause> = new WriteHooks();
   /** True if changes are recorded in a history, which needs their causes. */
   keepsHistory = false;
@@ -99,11 +106,11 @@ export class Term implements PrimaryTerm {
    */
   readonly #commitListeners: TermPart[] = [];
   /** The uncommitted changes, by the number of their log entry. */
-  readonly #changes = new ChurnMap<number, readonly PendingChange[]>();
+  readonly #pendingChanges = new ChurnMap<number, readonly PendingChange[]>();
   /** The latest uncommitted write of each row. */
-  readonly #rows = new ChurnMap<string, Row>();
-  /** The uncommitted results, by call number. */
-  readonly #receipts = new ChurnMap<number, Receipt[]>();
+  readonly #pendingRows = new ChurnMap<string, Row>();
+  /** The uncommitted results, by call number. Several clients may use the same number. */
+  readonly #pendingReceipts = new ChurnMap<number, Receipt[]>();
   /** The changes that will share the log's next entry. */
   #batch: ChangeBatch | undefined;
 
@@ -151,6 +158,7 @@ export class Term implements PrimaryTerm {
   apply(entry: Uint8Array, sequence: number): void {
     // The parts are not told of a restore's rows, since they rescan the shard when it opens.
     if (isBulkEntry(entry)) return this.copy.applyBulk(entry, sequence);
+    // An entry that this term has not appended must be decoded.
     const changes: readonly PendingChange[] = this.take(sequence) ??
       [this.copy.decode(entry, sequence)];
     this.copy.applyAll(changes, sequence);
@@ -168,26 +176,28 @@ export class Term implements PrimaryTerm {
 
   /** Returns the latest value of a row, committed or not. */
   readonly read = (key: string): Uint8Array | undefined => {
-    const pending = this.#rows.get(key);
+    const pending = this.#pendingRows.get(key);
     return pending === undefined ? this.copy.get(key) : pending.value;
   };
 
   /** Like `read`, but does not cache the row. */
   peek(key: string): Uint8Array | undefined {
-    const pending = this.#rows.get(key);
+    const pending = this.#pendingRows.get(key);
     return pending === undefined ? this.copy.peek(key) : pending.value;
   }
 
   /** Returns a promise if a change must wait: for its session to be read, or for room. */
   prefetch(key: string): Promise<void> | undefined {
     const row = recordRow(key);
-    const read = () => this.#rows.has(row) ? undefined : this.copy.prefetch(row);
+    const read = () => this.#pendingRows.has(row) ? undefined : this.copy.prefetch(row);
     return this.copy.untilRoom(row)?.then(read) ?? read();
   }
 
   /** Like `ShardCopy.scan`, but includes uncommitted writes. */
   scan(range: RowRange): Generator<LiveRow> {
-    const writes = sortedKeys(this.#rows.keys(), range).map((it) => this.#rows.get(it)!);
+    const writes = sortedKeys(this.#pendingRows.keys(), range).map((it) =>
+      this.#pendingRows.get(it)!
+    );
     return overlay(this.copy.scan(range), writes);
   }
 
@@ -198,16 +208,20 @@ export class Term implements PrimaryTerm {
 
   /** Like `scan`, from the end of the range. */
   scanBackward(range: RowRange): Generator<LiveRow> {
-    const writes = sortedKeys(this.#rows.keys(), range).map((it) => this.#rows.get(it)!);
+    const writes = sortedKeys(this.#pendingRows.keys(), range).map((it) =>
+      this.#pendingRows.get(it)!
+    );
     return overlay(this.copy.scanBackward(range), writes.reverse(), true);
   }
 
   /** The keys of the rows that have an uncommitted change. */
   get uncommittedKeys(): string[] {
-    return [...this.#rows.keys()];
+    return [...this.#pendingRows.keys()];
   }
 
-  /** True while a resharding waits for the shard's handlers and messages. Its rows are still whole. */
+  /**
+   * True while a resharding waits for the shard's handlers and messages. Its rows are still whole.
+   */
   get isDraining(): boolean {
     const { phase, resharding } = this.restore;
     return this.isOpen && phase === "closed" && resharding !== undefined;
@@ -247,18 +261,18 @@ export class Term implements PrimaryTerm {
 
   /** Returns true if a row of some kind has an uncommitted change. */
   hasUncommitted(isOfKind: (row: string) => boolean): boolean {
-    for (const row of this.#rows.keys()) if (isOfKind(row)) return true;
+    for (const row of this.#pendingRows.keys()) if (isOfKind(row)) return true;
     return false;
   }
 
   /** Returns true if a session has an uncommitted change. */
   isChanging(key: string): boolean {
-    return this.#rows.has(recordRow(key));
+    return this.#pendingRows.has(recordRow(key));
   }
 
   /** Like `ReceiptTable.find`, but includes uncommitted results. */
   resultOf(client: string, sequence: number): Uint8Array | "gone" | undefined {
-    return this.#receipts.get(sequence)?.find((it) => it.client === client)?.result ??
+    return this.#pendingReceipts.get(sequence)?.find((it) => it.client === client)?.result ??
       this.copy.receipts.find(client, sequence);
   }
 
@@ -288,13 +302,13 @@ export class Term implements PrimaryTerm {
     } else {
       const entry = encodeWithDifferences(change, this.read);
       const sequence = this.#callLog(() => primary.append(copyOf(entry)));
-      this.#changes.set(sequence, [change]);
+      this.#pendingChanges.set(sequence, [change]);
     }
-    for (const row of change.rows) this.#rows.set(row.key, row);
+    for (const row of change.rows) this.#pendingRows.set(row.key, row);
     this.pendingBytes += bytes;
     if (receipt === undefined) return;
-    const others = this.#receipts.get(receipt.sequence);
-    if (others === undefined) this.#receipts.set(receipt.sequence, [receipt]);
+    const others = this.#pendingReceipts.get(receipt.sequence);
+    if (others === undefined) this.#pendingReceipts.set(receipt.sequence, [receipt]);
     else others.push(receipt);
   }
 
@@ -359,19 +373,20 @@ export class Term implements PrimaryTerm {
 
   /** Removes and returns the changes of a committed entry, if this term has appended it. */
   take(sequence: number): readonly PendingChange[] | undefined {
-    const changes = this.#changes.get(sequence);
+    const changes = this.#pendingChanges.get(sequence);
     if (changes === undefined) return undefined;
-    this.#changes.delete(sequence);
+    this.#pendingChanges.delete(sequence);
     for (const change of changes) {
       const { rows, receipt } = change;
       this.pendingBytes -= sizeOf(change);
       for (const row of rows) {
-        const isLatestWrite = this.#rows.get(row.key) === row;
-        if (isLatestWrite) this.#rows.delete(row.key);
+        // A later uncommitted write of the row is another object, and must stay in the overlay.
+        const isLatestWrite = this.#pendingRows.get(row.key) === row;
+        if (isLatestWrite) this.#pendingRows.delete(row.key);
       }
       if (receipt === undefined) continue;
-      const receipts = this.#receipts.get(receipt.sequence)!;
-      if (receipts.length === 1) this.#receipts.delete(receipt.sequence);
+      const receipts = this.#pendingReceipts.get(receipt.sequence)!;
+      if (receipts.length === 1) this.#pendingReceipts.delete(receipt.sequence);
       else receipts.shift();
     }
     return changes;
@@ -389,13 +404,13 @@ export class Term implements PrimaryTerm {
 
   /** Marks an error as a _refusal_: the change was valid, but the shard cannot take it for now. */
   refuse(error: CallError): CallError {
-    refusals.add(error);
+    refusalErrors.add(error);
     return error;
   }
 
   /** True for an error that `refuse` has marked, or with which the log has refused an append. */
   isRefusal(error: unknown): boolean {
-    return refusals.has(error as object);
+    return refusalErrors.has(error as object);
   }
 
   /** Rejects with an error once everything that it may depend on is committed. */
@@ -412,6 +427,8 @@ export class Term implements PrimaryTerm {
     late: (waitMs: number) => CallError,
   ): Promise<T> {
     if (deadlineMs === Infinity) return work;
+    // `deadlineMs` is the time that is left. A short deadline gives up only 5% of it for the
+    // answer.
     const waitMs = deadlineMs - Math.min(deadlineMs / 20, answerMs);
     return new Promise((resolve, reject) => {
       const deadline = this.deadlines.add(waitMs, () => reject(late(Math.round(waitMs))));
@@ -429,7 +446,7 @@ export class Term implements PrimaryTerm {
   readonly #takeBatch = (sequence: number): Uint8Array => {
     const batch = this.#batch!;
     this.#batch = undefined;
-    this.#changes.set(sequence, batch.changes);
+    this.#pendingChanges.set(sequence, batch.changes);
     return batch.encode();
   };
 
@@ -439,7 +456,7 @@ export class Term implements PrimaryTerm {
       return append();
     } catch (error) {
       const failure = this.#callErrorOf(error);
-      if (failure.code === "unavailable") refusals.add(failure);
+      if (failure.code === "unavailable") refusalErrors.add(failure);
       throw failure;
     }
   }
@@ -448,6 +465,7 @@ export class Term implements PrimaryTerm {
     throw this.#callErrorOf(error);
   };
 
+  /** Throws if too much is uncommitted or unwritten, or too many results are kept for retries. */
   #checkRoom({ receipt, time }: Change, bytes: number): void {
     const { copy, pendingBytes } = this;
     // The log has a limit too, but it sees large rows only as differences from their old values.

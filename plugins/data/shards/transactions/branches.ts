@@ -9,6 +9,10 @@
  * shard's primary. Each call's header tells the primary what this side has seen, so that it notices
  * a lost branch. The body then runs again. One branch may be the _decider_: its shard commits its
  * changes and stores the transaction's outcome in one step.
+ *
+ * The file reads in the order of a call: `transactionalSessions` builds `tx.session`, `callBranch`
+ * finds or starts the shard's branch, and `ShardBranch` sends the call. The transactions plugin
+ * drives the commit through `prepare`, `decide`, `commit`, `abort` and `forget`.
  */
 import type { Priority } from "@mycnet/protocols/frame";
 import {
@@ -77,6 +81,7 @@ const minPlacementWaitMs = 5000;
  * The priority once a transaction holds locks, so that an overloaded host refuses new ones first.
  */
 const lockHolderPriority: Priority = "high";
+/** Asks for a client whose methods take the session's address as a third argument. */
 const keyed: ProgramClientOptions = { keyed: true };
 
 /** The dependencies of `tx.session`. */
@@ -99,6 +104,7 @@ interface BodyCall {
 /** A session as one attempt calls it. */
 interface Target extends SessionAddress {
   readonly context: RemoteBranchContext;
+  /** The attempt's branches so far, by participant name. */
   readonly branches: Map<string, ShardBranch>;
 }
 
@@ -107,7 +113,7 @@ export function transactionalSessions(
   dependencies: BranchDependencies,
 ): (context: RemoteBranchContext) => TransactionBodyContext["session"] {
   const clients = new WeakMap<SessionDefinition, KeyedClient>();
-  /** The methods of each type's transactional client. Their `session` is a {@linkcode Target}. */
+  /** Returns a type's transactional methods, built once. Their third argument is a `Target`. */
   const clientOf = (definition: SessionDefinition): KeyedClient => {
     const known = clients.get(definition);
     if (known !== undefined) return known;
@@ -146,7 +152,7 @@ async function callBranch(
 ): Promise<unknown> {
   const { definition, options } = call;
   const key = storedKeyOf(call.key);
-  const ambient = admit(context, `${definition.name}/${key}`, options);
+  const ambient = admitCall(context, `${definition.name}/${key}`, options);
   const routes = dependencies.log.routes(definition.name);
   const placedBy = placementKey(placementOf(definition), key);
   const shard = routes.shardOf(placedBy) ?? await awaitShard(dependencies, context, call, placedBy);
@@ -165,8 +171,11 @@ async function callBranch(
   return await branch.call(sent, ambient);
 }
 
-/** Checks a call against the transaction's limits and for cycles, and returns its parent call. */
-function admit(
+/**
+ * Checks a call against the transaction's limits and for cycles, adds its session to those of the
+ * attempt, and returns its parent call.
+ */
+function admitCall(
   context: RemoteBranchContext,
   session: string,
   options: CallOptions | undefined,
@@ -259,7 +268,7 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
   /** The first call's metadata. Control calls carry it too, to pass the same middleware. */
   readonly #metadata: ParentCall["metadata"];
   /** Settles when all calls so far have ended. */
-  #latest: Promise<unknown> | undefined;
+  #allCallsEnded: Promise<unknown> | undefined;
   /** The number of the latest call, from 1. */
   #number = 0;
   /** The number of the last call that may have run, or 0. */
@@ -298,10 +307,13 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
     return this.#succeeded > 0;
   }
 
+  /** Sends a call of the body, once the branch's earlier calls have ended. */
   call(call: BodyCall, ambient: ParentCall): Promise<unknown> {
     const send = () => this.#send(call, ambient);
-    this.#latest = this.#latest === undefined ? send() : this.#latest.then(send, send);
-    return this.#latest;
+    this.#allCallsEnded = this.#allCallsEnded === undefined
+      ? send()
+      : this.#allCallsEnded.then(send, send);
+    return this.#allCallsEnded;
   }
 
   async prepare(xid: string): Promise<void> {
@@ -318,6 +330,9 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
     return this.#committing;
   }
 
+  /**
+   * Resolves once the messages that the branch has sent are delivered. Undefined if it has none.
+   */
   delivered(): Promise<unknown> | undefined {
     if (this.#outboxRows.length === 0) return undefined;
     const control: Control = ["await", "", this.#outboxRows as string[]];
@@ -325,6 +340,7 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
       .then(() => this.#sendControl(control, Math.max(1, this.#context.deadline())));
   }
 
+  /** Returns false if the branch had already lost its locks. */
   async abort(): Promise<boolean> {
     return await this.#sendControl(["abort", ""], defaultTimeoutMs) === true;
   }
@@ -362,13 +378,15 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
       this.#succeeded++;
       return result;
     } catch (error) {
-      // The body has seen nothing of the earlier term, so it need not run again.
+      // The shard has refused the first call and named its present term. The body has seen nothing
+      // of the earlier term, so only this call is repeated.
       const newTerm = termOf(error);
       if (newTerm !== undefined && this.#previous === 0 && restarts < maxRestarts) {
         this.#term = newTerm;
         return await this.#send(call, ambient, restarts + 1);
       }
       if (partsOf(error, "mayHaveRun").mayHaveRun === true) this.#previous = number;
+      // `retry` makes the whole body run again, even if it catches this error.
       if (isBranchLost(error)) context.retry(error);
       throw error;
     }

@@ -6,6 +6,10 @@
  * - `t` is the header. It has the number of slots, so that all can be read by key.
  * - `c<n>` is a ring with the ids of the latest commits that Raft has decided. They are the
  *   evidence of those commits if the coordination store is restored from a backup.
+ *
+ * A transaction is decided either by one of its shards, the _decider_, or by Raft. On the decider,
+ * the steps are `decide` and later `forget`. On any other shard they are `prepare`, and then
+ * `commit` or `abort`.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { eventFloorRow, type ReadRow, type Receipt, type Row } from "@mycnet/protocols/sessions";
@@ -22,6 +26,7 @@ const slotRow = (slot: number): string => `t${slot}`;
 const slotPattern = /^t(\d+)$/;
 const commitRow = (count: number): string => `c${count % rememberedCommits}`;
 const rememberedCommits = 256;
+/** All rows of the ring. A colon sorts just after the digits. */
 const commitRows: RowRange = { after: "c", before: "c:" };
 /** The rows of all slots. */
 export const slotRows: RowRange = { after: "t", before: "u" };
@@ -84,9 +89,13 @@ export class PreparedStore {
   /** The slot of each transaction, by its id. */
   readonly #slots = new Map<string, number>();
   /** The unused slots. */
-  readonly #free: number[] = [];
+  readonly #freeSlots: number[] = [];
   #slotCount = 0;
-  #commits = 0;
+  /**
+   * How many commits the ring has ever taken. The next one goes to this position, modulo its size.
+   */
+  #commitCount = 0;
+  /** How far the header of `create` has got. See `isCreating`. */
   #header: "absent" | "appended" | "committed" = "absent";
 
   constructor(term: Term, host: Pick<Host, "wallTime">) {
@@ -95,7 +104,8 @@ export class PreparedStore {
   }
 
   /**
-   * Returns the work of earlier terms, or undefined if the shard has never prepared any.
+   * Returns the work of earlier terms, or undefined if the shard has no header: it has never taken
+   * part in a transaction.
    * @throws `format_too_new`.
    */
   load(): PreparedWork[] | undefined {
@@ -106,12 +116,12 @@ export class PreparedStore {
     checkFormat("prepared sessions", `shard ${this.#term.primary.shard}`, version);
     if (stored !== undefined) this.#header = "committed";
     this.#slotCount = slots;
-    this.#commits = commits;
+    this.#commitCount = commits;
     const found: PreparedWork[] = [];
     for (let slot = slots - 1; slot >= 0; slot--) {
       const value = this.#term.read(slotRow(slot));
       if (value === undefined) {
-        this.#free.push(slot);
+        this.#freeSlots.push(slot);
         continue;
       }
       const work = decodeWork(value);
@@ -124,7 +134,7 @@ export class PreparedStore {
 
   /** Stores work without applying it. */
   prepare(work: PreparedWork): void {
-    this.#add(work, { time: this.#host.wallTime(), rows: [] });
+    this.#appendInSlot(work, { time: this.#host.wallTime(), rows: [] });
   }
 
   /** Replaces the stored form of prepared work. */
@@ -135,7 +145,7 @@ export class PreparedStore {
 
   /** Stores the header again, if it was lost. */
   restoreHeader(): void {
-    if (this.#slotCount > 0 || this.#commits > 0) this.create();
+    if (this.#slotCount > 0 || this.#commitCount > 0) this.create();
   }
 
   /** Commits on the deciding shard: the rows, the call's result and the decision are one entry. */
@@ -148,14 +158,14 @@ export class PreparedStore {
   ): void {
     const change = { time: this.#host.wallTime(), rows: this.#applicable(rows), receipt, onCommit };
     if (decision === undefined) return this.#term.append(change, cause);
-    this.#add(decision, change, cause);
+    this.#appendInSlot(decision, change, cause);
     this.decisions.set(decision.id, decision);
   }
 
   /** Deletes decisions. Unknown ids are ignored. */
   forget(ids: readonly string[]): void {
     const known = [...new Set(ids)].filter((id) => this.decisions.has(id));
-    if (known.length > 0) this.#finish(known, [], undefined);
+    if (known.length > 0) this.#appendAndFree(known, [], undefined);
     for (const id of known) this.decisions.delete(id);
   }
 
@@ -169,7 +179,7 @@ export class PreparedStore {
     if (this.#header !== "absent") return;
     this.#term.append({
       time: this.#host.wallTime(),
-      rows: [header(this.#slotCount, this.#commits)],
+      rows: [header(this.#slotCount, this.#commitCount)],
       onCommit: () => this.#header = "committed",
     });
     this.#header = "appended";
@@ -180,24 +190,24 @@ export class PreparedStore {
     const { id, xid, rows, cause = { kind: "transaction", id } } = work;
     // A decision that a shard has made survives a restore of Raft, so it needs no entry in the
     // ring.
-    if (hasDecider(xid)) return this.#finish([id], this.#applicable(rows), onCommit, cause);
+    if (hasDecider(xid)) return this.#appendAndFree([id], this.#applicable(rows), onCommit, cause);
     const writes = [
       ...this.#applicable(rows),
-      { key: commitRow(this.#commits), value: encode(id), due: 0 },
-      header(this.#slotCount, this.#commits + 1),
+      { key: commitRow(this.#commitCount), value: encode(id), due: 0 },
+      header(this.#slotCount, this.#commitCount + 1),
     ];
-    this.#finish([id], writes, onCommit, cause);
-    this.#commits++;
+    this.#appendAndFree([id], writes, onCommit, cause);
+    this.#commitCount++;
   }
 
   /** Discards prepared work. */
   abort(id: string): void {
-    this.#finish([id], [], undefined);
+    this.#appendAndFree([id], [], undefined);
   }
 
   /** Checks whether a transaction is among the latest that have committed. */
   hasCommitted(id: string): boolean {
-    for (let count = Math.min(this.#commits, rememberedCommits) - 1; count >= 0; count--) {
+    for (let count = Math.min(this.#commitCount, rememberedCommits) - 1; count >= 0; count--) {
       const value = this.#term.read(commitRow(count));
       if (value !== undefined && decode(value) === id) return true;
     }
@@ -212,22 +222,27 @@ export class PreparedStore {
     }
     const hasCommits = !this.#term.isEmpty(commitRows);
     if (slots === 0 && !hasCommits) return undefined;
+    // The true count is lost. Counting the ring as full makes `hasCommitted` search all of it.
     return header(slots, hasCommits ? rememberedCommits : 0).value;
   }
 
   /** Appends a change together with the write that stores `work` in a free or new slot. */
-  #add(work: PreparedWork, change: PendingChange & { readonly rows: Row[] }, cause?: Cause): void {
-    const slot = this.#free.at(-1) ?? this.#slotCount;
+  #appendInSlot(
+    work: PreparedWork,
+    change: PendingChange & { readonly rows: Row[] },
+    cause?: Cause,
+  ): void {
+    const slot = this.#freeSlots.at(-1) ?? this.#slotCount;
     change.rows.push({ key: slotRow(slot), value: encodeWork(work), due: 0 });
-    if (slot === this.#slotCount) change.rows.push(header(slot + 1, this.#commits));
+    if (slot === this.#slotCount) change.rows.push(header(slot + 1, this.#commitCount));
     this.#term.append(change, cause);
-    if (this.#free.length > 0) this.#free.pop();
+    if (this.#freeSlots.length > 0) this.#freeSlots.pop();
     else this.#slotCount++;
     this.#slots.set(work.id, slot);
   }
 
   /** Appends `rows` together with the writes that free the slots of some transactions. */
-  #finish(
+  #appendAndFree(
     ids: readonly string[],
     rows: Row[],
     onCommit: (() => void) | undefined,
@@ -237,7 +252,7 @@ export class PreparedStore {
     for (const slot of slots) rows.push({ key: slotRow(slot), value: undefined, due: 0 });
     this.#term.append({ time: this.#host.wallTime(), rows, onCommit }, cause);
     for (const id of ids) this.#slots.delete(id);
-    this.#free.push(...slots);
+    this.#freeSlots.push(...slots);
   }
 
   /** Leaves out a write that would lower the event floor, the high-water mark of event numbers. */
@@ -257,6 +272,7 @@ function encodeWork(
 ): Uint8Array {
   const stored = rows.map(({ key, value, due }): StoredRow => [key, value ?? null, due]);
   const fields = [id, xid, coordinator, keys, stored, notices.map(noticeToTuple)];
+  // The optional fields at the end are left out when they are absent.
   if (cause !== undefined) return encode([...fields, others, cause]);
   return encode(others === undefined ? fields : [...fields, others]);
 }

@@ -9,11 +9,17 @@
  * A branch starts at most once, or a late duplicate of its first call could start it again and read
  * other data. So a branch that has ended without a decision can never commit. To ensure that, the
  * first call leaves a _mark_, an empty call result. The mark is in memory if the call is bound to
- * this term, and otherwise in the log.
+ * this term, and otherwise in the log. A call is _bound_ if its header names a term: no other term
+ * accepts it, so no other needs its mark.
  *
  * A _term_ is one node's time as the shard's primary. A _lineage_ identifies the shard's history,
  * and changes when data is lost or resharded. An _xid_ is a transaction's global id. _Recovery_ is
  * the service that finishes the transactions of failed coordinators.
+ *
+ * Each call's header (wire.ts) has its `number` in the branch, the `previous` call that may have
+ * run here (0 for none), and how many have `succeeded`. The branch keeps the same counts. If they
+ * differ from the header's, the two sides disagree about what has run, and the branch cannot
+ * commit.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { ReceiptTable, type Row } from "@mycnet/protocols/sessions";
@@ -70,7 +76,8 @@ const markGraceMs = 10_000;
  * A branch outlives its deadline by this long, so that the coordinator reports the timeout, in ms.
  */
 const deadlineGraceMs = 50;
-const noResult = new Uint8Array();
+const markResult = new Uint8Array();
+/** The stored result of a `decide` call, by which its retry learns of the commit. */
 const committed = encode(true);
 
 /** The dependencies that shards need to take part in transactions. */
@@ -97,8 +104,11 @@ interface Branch {
   readonly deadline: Deadline;
   /** The monotonic time at which its coordinator gives up. */
   readonly endsAtMs: number;
+  /** The uncommitted writes, by row key. The branch's reads see them over the shard's rows. */
   readonly rows: Map<string, Row>;
+  /** What to tell subscribers after the commit. */
   readonly notices: Notice[];
+  /** An upper bound of the size of its log entry. See `maxBranchBytes`. */
   bytes: number;
   cause?: Cause | undefined;
   /** The number of the latest call. */
@@ -113,17 +123,19 @@ interface Branch {
 
 /** The transactions of one term. */
 export class ShardParticipant {
+  /** Makes reads wait for the keys that prepared work changes. */
   readonly outcomes: PendingOutcomes;
   readonly #dependencies: ParticipantDependencies;
   readonly #name: string;
   readonly #termId: string;
   readonly #locks: ShardLocks;
   readonly #store: PreparedStore;
+  /** The lineages of the old shards that a resharding has replaced. */
   readonly #replaced: ReplacedShards;
   readonly #branches = new Map<string, Branch>();
   readonly #prepared = new Map<string, PreparedWork>();
   /** The marks of the branches that are bound to this term. */
-  readonly #started = new ReceiptTable();
+  readonly #boundMarks = new ReceiptTable();
   /** The registration with transaction recovery. Shards that never had a transaction have none. */
   #recovery: DisposableStack | undefined;
 
@@ -143,6 +155,7 @@ export class ShardParticipant {
         if (term.primary.shard === 0 && !this.#replaced.isEmpty) this.#startRecovery();
       },
     });
+    // Undefined if the shard has never stored anything for transactions, as opposed to empty.
     const found = this.#store.load();
     for (const work of found ?? []) {
       for (const key of work.keys) this.#locks.acquire(work.id, key);
@@ -165,6 +178,7 @@ export class ShardParticipant {
     const { term } = this.#dependencies;
     const header = parseHeader(context.sessionCall.transaction);
     this.#checkNotResharded(header);
+    // A shard that is about to move lets its branches finish, but holds back new ones.
     if (term.handlers.isMoving && !this.#branches.has(header.id)) {
       await runner.holdForMove?.(method, context);
       if (!term.isOpen) throw term.notOwner(false);
@@ -196,7 +210,14 @@ export class ShardParticipant {
     return !this.#dependencies.term.isChanging(sessionCall.key) && !this.#store.isCreating;
   }
 
-  /** Runs a step of the commit. An abort returns false if the branch had lost its locks. */
+  /**
+   * Runs a step of the commit. The verb says what `names` holds:
+   * - `prepare`, `commit`, `abort`: nothing. An abort returns false if the branch had lost its
+   *   locks.
+   * - `decide`: the other participants. This shard commits as the decider.
+   * - `forget`: the transactions whose decisions no participant needs any more.
+   * - `await`: the outbox rows whose delivery the coordinator waits for.
+   */
   control([verb, xid, names = []]: Control, context: SessionCallContext): Promise<ControlAnswer> {
     const { term, outbox } = this.#dependencies;
     if (verb === "await") return outbox.untilDelivered(names, context.deadline()).then(() => true);
@@ -281,6 +302,7 @@ export class ShardParticipant {
     this.outcomes.add(work);
   }
 
+  /** Returns the unprepared branch, if any. @throws if the caller is not its coordinator. */
   #branchOf({ id }: CallHeader, { caller }: SessionCallContext): Branch | undefined {
     const branch = this.#branches.get(id);
     const coordinator = (branch ?? this.#prepared.get(id))?.coordinator;
@@ -289,6 +311,7 @@ export class ShardParticipant {
     throw new CallError("permission_denied", message);
   }
 
+  /** Starts a branch and leaves its mark. @throws if it has started before. */
   #begin(header: CallHeader, context: SessionCallContext): Branch {
     const { type, term, transactions } = this.#dependencies;
     const { id, leftMs, previous } = header;
@@ -301,7 +324,9 @@ export class ShardParticipant {
     const isFirstCall = previous === 0;
     const isBound = header.term !== undefined;
     if (isFirstCall && isBound && header.term !== this.#termId) throw wrongTerm(this.#termId);
-    const mark = isBound ? this.#started.find(client, sequence) : term.resultOf(client, sequence);
+    const mark = isBound
+      ? this.#boundMarks.find(client, sequence)
+      : term.resultOf(client, sequence);
     const hasStartedBefore = !isFirstCall || this.#prepared.has(id) || mark !== undefined;
     if (hasStartedBefore) throw branchGone();
     if (this.#branches.size + this.#prepared.size + this.#store.decisions.size >= maxBranches) {
@@ -309,11 +334,11 @@ export class ShardParticipant {
     }
     const time = type.host.wallTime();
     const expires = time + leftMs + markGraceMs;
-    const receipt = { client, sequence, acknowledged, expires, result: noResult };
+    const receipt = { client, sequence, acknowledged, expires, result: markResult };
     if (isBound) {
       this.#store.create();
-      this.#started.add(receipt);
-      this.#started.expire(time);
+      this.#boundMarks.add(receipt);
+      this.#boundMarks.expire(time);
     } else {
       term.append({ time, rows: [], receipt });
     }
@@ -368,6 +393,9 @@ export class ShardParticipant {
     return rows.has(key) ? rows.get(key)!.value : this.#dependencies.term.read(key);
   }
 
+  /**
+   * Adds the changes of a call that has succeeded to its branch. @throws if that gets too large.
+   */
   #stage(branch: Branch, { result, rows, notice, cause }: StagedCall): void {
     const read = (key: string) => this.#read(branch, key);
     let { bytes } = branch;
@@ -494,26 +522,27 @@ export class ShardParticipant {
    * Answers a shard that asks this decider for an outcome: the other participants if the
    * transaction has committed, or undefined if it still runs or its decision may be lost. The
    * answer counts once the term is confirmed.
-   * @param aborts true if the asker cannot wait, so that a running branch is aborted.
+   * @param abortsRunning true if the asker cannot wait, so that a running branch is aborted.
    */
-  #decisionOf(xid: string, aborts: boolean): readonly string[] | "aborted" | undefined {
-    const { id, history } = this.#fieldsOf(xid)!;
-    if (aborts) {
+  #decisionOf(xid: string, abortsRunning: boolean): readonly string[] | "aborted" | undefined {
+    const { id, history } = this.#parseXid(xid)!;
+    if (abortsRunning) {
       this.#abortUnprepared(id, "another shard could not wait for its decision any longer");
     }
-    const isIntact = deciderOf(history)?.lineage === lineageOf(this.#termId);
+    const hasLostNoData = deciderOf(history)?.lineage === lineageOf(this.#termId);
     const decision = this.#store.decisions.get(id);
     if (decision !== undefined) return decision.others;
     // Aborts are not stored. If no data was lost, an ended branch without a decision has aborted.
-    return isIntact && !this.#branches.has(id) ? "aborted" : undefined;
+    return hasLostNoData && !this.#branches.has(id) ? "aborted" : undefined;
   }
 
-  #fieldsOf(xid: string): GlobalXid | undefined {
+  /** Returns the fields of an xid, or undefined if it is not one of this participant. */
+  #parseXid(xid: string): GlobalXid | undefined {
     return parseGlobalXid(globalXidOf(xid, this.#name) ?? "");
   }
 
   #checkXid(xid: string, id: string): void {
-    const fields = this.#fieldsOf(xid);
+    const fields = this.#parseXid(xid);
     if (fields?.id === id && fields.cluster === xidTag(this.#dependencies.self().cluster)) return;
     throw new CallError("invalid_argument", `"${xid}" is not an xid of ${this.#name}`);
   }
@@ -565,9 +594,9 @@ export class ShardParticipant {
   #startRecovery(): void {
     const { type: { host }, term, transactions } = this.#dependencies;
     // A new shard of a resharding must wait: until the switch, an old shard has the same name.
-    const isPlanned = term.restore.phase === "loading" && term.restore.resharding !== undefined;
-    if (this.#recovery !== undefined || isPlanned) return;
-    const idOf = (xid: string) => this.#fieldsOf(xid)?.id ?? "";
+    const awaitsSwitch = term.restore.phase === "loading" && term.restore.resharding !== undefined;
+    if (this.#recovery !== undefined || awaitsSwitch) return;
+    const idOf = (xid: string) => this.#parseXid(xid)?.id ?? "";
     const finish = async (xid: string, commit: boolean) => {
       if (!term.isOpen) throw term.notOwner(false);
       this.#finishPrepared(this.#prepared.get(idOf(xid)), commit);

@@ -19,6 +19,14 @@
  * - A _group_ is the rows that share a key prefix, such as the entries for one value of an index.
  * - A row is _due_ when its timer or expiry must fire.
  * - A _snapshot_ streams all rows to a new copy.
+ *
+ * A _flush_ writes the memtable to the stored rows, and `checkpoint` is a flush that its caller
+ * waits for. The disk is _stuck_ if the last flush has failed or the present one hangs. As the
+ * dirty rows grow, these limits apply in turn:
+ * - The budget's size: a flush starts.
+ * - `backlogBytes`: changes wait (`untilRoom`), or are refused if the disk is stuck.
+ * - `refusingBytes`: changes are refused in any case (`isBacklogged`).
+ * - `maxBacklogBytes`: if the last flush has failed, applying an entry throws.
  */
 import { decode } from "@mycnet/protocols/codec";
 import {
@@ -48,7 +56,7 @@ const retryMs = 1000;
 /** A flush that takes longer counts as hung, so that waiting calls do not pile up, in ms. */
 const hungFlushMs = 30_000;
 /** The most bytes of entries that a backup defers. */
-const deferredBytes = 128 * 1024;
+const maxDeferredBytes = 128 * 1024;
 /**
  * The row that holds the last entry whose changes a loaded snapshot may have included.
  *
@@ -77,6 +85,7 @@ const partOfSnapshot = -1;
 /** The rows that are due, and the time at which the next one is. */
 export interface DueRows {
   readonly keys: readonly string[];
+  /** When the earliest row that is not in `keys` is due, or Infinity. */
   readonly next: number;
 }
 
@@ -94,11 +103,13 @@ export class ShardCopy implements Disposable {
   applied = 0;
   /** Why the last flush failed, until one succeeds. */
   problem: string | undefined;
+  /** The cached keys of groups, kept up to date by each write. */
   readonly keyCache: KeyCache;
   readonly #stored: DecryptedRows;
   readonly #host: Pick<Host, "now" | "after">;
   readonly #budget: RowBudget;
   readonly #changed: (() => void) | undefined;
+  /** What the host's budget may ask this copy to free when memory is short. */
   readonly #buffers: readonly RowBuffer[] = [
     { size: () => this.#deferred.bytes, release: () => this.catchUp() },
     // Rows that cannot be written yet are bounded by the backlog limits instead.
@@ -111,8 +122,9 @@ export class ShardCopy implements Disposable {
   #replayBytes = 0;
   #flushing: Memtable | undefined;
   readonly #cached: CachingReader;
-  readonly #deleted = new DeletedRanges();
-  readonly #counted = new CountedRanges({
+  /** Ranges that are known to hold only deleted rows, which scans skip. */
+  readonly #deletedRanges = new DeletedRanges();
+  readonly #countedRanges = new CountedRanges({
     scan: (range, isBackward = false) => this.scanKeys(range, isBackward),
     has: (key) => this.peek(key) !== undefined,
   });
@@ -126,9 +138,10 @@ export class ShardCopy implements Disposable {
   readonly #snapshots = new Set<Snapshot>();
   readonly #watches: RowWatch[] = [];
   /** The number of flushes that are running or queued. */
-  #flushes = 0;
+  #pendingFlushes = 0;
   #flushStartedMs = 0;
   #lastFlush: Promise<unknown> = Promise.resolve();
+  /** After a failed flush, the earliest time at which `flushSoon` starts another. */
   #retryAt = -Infinity;
 
   /**
@@ -146,7 +159,7 @@ export class ShardCopy implements Disposable {
     this.#stored = stored;
     this.#host = host;
     this.#budget = budget;
-    this.#deferred = new ChangeBuffer(Math.min(budget.bytes / 2, deferredBytes));
+    this.#deferred = new ChangeBuffer(Math.min(budget.bytes / 2, maxDeferredBytes));
     this.#cached = new CachingReader(budget.cache, stored);
     this.keyCache = new KeyCache(budget.keys, (...scan) => this.scanKeys(...scan));
     // Rows without a sequence number are the remains of an interrupted snapshot.
@@ -185,7 +198,10 @@ export class ShardCopy implements Disposable {
     return this.#lastFlush;
   }
 
-  /** Returns a promise if a row's change should wait for the database or a snapshot. It never rejects. */
+  /**
+   * Returns a promise if a row's change should wait for the database or a snapshot. It never
+   * rejects.
+   */
   untilRoom(key?: string): Promise<unknown> | undefined {
     if (this.#dirty.bytes > backlogBytes && !this.#isStuck) {
       return this.#lastFlush.then(() => this.flushSoon());
@@ -293,7 +309,7 @@ export class ShardCopy implements Disposable {
 
   /** Counts the first rows of a range within one group. */
   countSome(range: RowRange): PartialCount {
-    return this.#counted.count(groupOfRange(range)!, range);
+    return this.#countedRanges.count(groupOfRange(range)!, range);
   }
 
   /** Stores all rows, and then counts those of a range, or their bytes, in parts. */
@@ -330,7 +346,7 @@ export class ShardCopy implements Disposable {
     }
     this.applied = sequence;
     this.#changed?.();
-    this.#checkBacklog();
+    this.#flushOrFailIfFull();
   }
 
   /** Like `apply`, for a bulk entry. */
@@ -349,12 +365,12 @@ export class ShardCopy implements Disposable {
       return this.apply({ time: 0, rows: [...rowsOf(block)] }, sequence);
     }
     this.#dirty.addBlock(block);
-    this.#forgetDerived();
+    this.#invalidateDerived();
     this.#replayBytes += block.length;
     this.applied = sequence;
     this.#changed?.();
     this.#budget.grew(block.length);
-    this.#checkBacklog();
+    this.#flushOrFailIfFull();
   }
 
   /** Like `apply`, for a backup: reads see the entry only after {@linkcode catchUp}. */
@@ -399,7 +415,7 @@ export class ShardCopy implements Disposable {
     this.receipts.expire(time);
   }
 
-  #checkBacklog(): void {
+  #flushOrFailIfFull(): void {
     if (this.#dirty.bytes < this.#budget.bytes && this.#replayBytes < maxReplayBytes) return;
     this.flushSoon();
     if (this.#dirty.bytes > maxBacklogBytes && this.problem !== undefined) {
@@ -428,18 +444,22 @@ export class ShardCopy implements Disposable {
   }
 
   get #mayFlush(): boolean {
-    return this.#flushes === 0 && (this.problem === undefined || this.#host.now() >= this.#retryAt);
+    return this.#pendingFlushes === 0 &&
+      (this.problem === undefined || this.#host.now() >= this.#retryAt);
   }
 
-  /** Durably stores everything that has been applied, as of at least this sequence number. */
+  /**
+   * Durably stores everything that has been applied, as of at least this sequence number. Pass 0 to
+   * store it as of the last applied entry.
+   */
   checkpoint(sequence: number): Promise<void> {
     this.applied = Math.max(this.applied, sequence);
-    return this.#afterFlushes(() => this.#flush());
+    return this.#queueAfterFlushes(() => this.#flush());
   }
 
   /** Deletes everything. */
   clear(): Promise<void> {
-    return this.#afterFlushes(() => {
+    return this.#queueAfterFlushes(() => {
       const reason = "the shard was deleted while its snapshot was being read";
       for (const it of this.#snapshots) {
         it.fail(new MycnetError("aborted", reason));
@@ -449,14 +469,17 @@ export class ShardCopy implements Disposable {
       this.#budget.expanded.release(this);
       this.applied = 0;
       this.#cached.clear();
-      this.#forgetDerived();
+      this.#invalidateDerived();
       this.receipts = new ReceiptTable();
       this.#storedIsStale = true;
       return this.#flush();
     });
   }
 
-  /** Streams all rows and receipts to a new copy, which passes the chunks to `load`. */
+  /**
+   * Streams all rows and receipts to a new copy, which passes the chunks to `load`. Writes that
+   * happen meanwhile are sent too.
+   */
   async *snapshot(advance: () => void): AsyncGenerator<Uint8Array> {
     using snapshot = new Snapshot({
       stored: this.#storedIsStale ? undefined : this.#stored,
@@ -494,6 +517,7 @@ export class ShardCopy implements Disposable {
     const keys: string[] = [];
     let next = Infinity;
     const consider = (key: string, due: number): void => {
+      // A due time of 0 means that the row has no timer or expiry.
       if (due === 0 || skip.has(key)) return;
       if (due <= time && keys.length < limit) keys.push(key);
       else next = Math.min(next, due);
@@ -536,7 +560,7 @@ export class ShardCopy implements Disposable {
   }
 
   #scanGroup(range: RowRange, isBackward: boolean): Generator<ScannedRow> {
-    return this.#deleted.scan(groupOfRange(range)!, range, isBackward, (part) => {
+    return this.#deletedRanges.scan(groupOfRange(range)!, range, isBackward, (part) => {
       let rows: Iterable<ScannedRow> = this.#storedIsStale
         ? []
         : this.#stored.cursors(part, isBackward);
@@ -554,18 +578,18 @@ export class ShardCopy implements Disposable {
     }
   }
 
-  /** Call this when rows change without `#put`. */
-  #forgetDerived(): void {
-    this.#deleted.clear();
-    this.#counted.clear();
+  /** Drops all that was derived from the rows. Call this when rows change without `#put`. */
+  #invalidateDerived(): void {
+    this.#deletedRanges.clear();
+    this.#countedRanges.clear();
     this.keyCache.clear();
     for (const watch of this.#watches) watch.hasChanged = true;
   }
 
   #put(row: Row): void {
     for (const watch of this.#watches) watch.hasChanged ||= watch.matches(row.key);
-    if (row.value !== undefined) this.#deleted.noteLiveRow(row.key);
-    this.#counted.noteChange(row.key);
+    if (row.value !== undefined) this.#deletedRanges.noteLiveRow(row.key);
+    this.#countedRanges.noteChange(row.key);
     this.keyCache.apply(row);
     if (this.#snapshots.size > 0) this.#snapshots.forEach((it) => it.add(row));
     const before = this.#dirty.bytes;
@@ -575,9 +599,9 @@ export class ShardCopy implements Disposable {
   }
 
   /** Runs `work` after all earlier flushes. */
-  #afterFlushes(work: () => Promise<void>): Promise<void> {
-    this.#flushes++;
-    const done = this.#lastFlush.then(work).finally(() => this.#flushes--);
+  #queueAfterFlushes(work: () => Promise<void>): Promise<void> {
+    this.#pendingFlushes++;
+    const done = this.#lastFlush.then(work).finally(() => this.#pendingFlushes--);
     this.#lastFlush = done.catch(() => {});
     return done;
   }
@@ -598,11 +622,13 @@ export class ShardCopy implements Disposable {
       if (!this.#stored.takesBlocks) memtable.decodeBlocks();
       const blocks = memtable.blocks();
       await this.#stored.write(memtable.rows(), checkpoint, this.#storedIsStale, blocks);
+      // The cache cannot tell which of its rows an undecoded block replaces.
       if (blocks.length > 0) this.#cached.clear();
       else this.#cached.update(memtable.rows(), this.#isInUse);
       this.#budget.expanded.release(this, expandedBytes);
       this.#isInUse = false;
       this.#storedIsStale = false;
+      // Rows before any entry has been applied can only come from `load`.
       const isPartOfSnapshot = sequence === 0 && !isEmpty;
       this.#storedSequence = isPartOfSnapshot ? partOfSnapshot : sequence;
       this.problem = undefined;

@@ -5,6 +5,9 @@
  *
  * Numbers are little-endian. Reads check a whole block at once. A row's own checksum, of all that
  * follows it, and its key's hash let a salvage keep the intact rows of a block and name the others.
+ *
+ * `due` is the time of the row's timer or expiry, and is stored only if it has one. The flags mark
+ * a tombstone (`deleted`), an encrypted value (`sealed`), and the presence of `due`.
  */
 import { crc32 } from "node:zlib";
 import { hashText } from "@mycnet/protocols/balancing";
@@ -24,6 +27,7 @@ const flags = { deleted: 1, sealed: 2, hasDue: 4 } as const;
 /** V8 keeps arrays up to this size on its heap, unless they are copied from a view. */
 const smallBytes = 64;
 const noBytes = new Uint8Array();
+/** For decoding `due` without allocating a view of each block. */
 const scratch = new DataView(new ArrayBuffer(dueBytes));
 
 /** A key in the forms in which it is looked up. */

@@ -7,6 +7,10 @@
  *
  * The summary has the index's checksum, and the index has those of the other blocks. So a block
  * that is damaged, missing or outdated is noticed.
+ *
+ * A block has a _number_ within its SSTable, from 0, and an _id_ in the store: `firstId + number`.
+ * `find` and the `seek...` methods read synchronously. `fetch` and the `prefetch...` methods read
+ * in the background, and leave it to a synchronous read to report damage.
  */
 import { crc32 } from "node:zlib";
 import { encodeUtf8 } from "@mycnet/protocols/utf8";
@@ -63,12 +67,12 @@ export class Sstable {
   /** The size of its largest row. After a restart, it is unknown until `measureRows`. */
   largestRowBytes: number | undefined;
   readonly #store: BlockStore;
-  readonly #owner: string;
+  readonly #shardLabel: string;
   /** Blocks that were read in advance, by id. See `pin`. */
   #pinned: ReadonlyMap<number, Uint8Array> | undefined;
   /**
-   * These two are cached here, since looking them up would triple the CPU cache misses of a filter
-   * check.
+   * The index's entry in the store's cache, and where its filter starts. They are kept here, since
+   * looking them up would triple the CPU cache misses of a filter check.
    */
   #indexEntry: CacheEntry | undefined;
   #filterStart: number | undefined;
@@ -76,7 +80,7 @@ export class Sstable {
   /** @param owner names its shard in errors. */
   constructor(store: BlockStore, owner: string, id: number, summary: SstableSummary) {
     this.#store = store;
-    this.#owner = owner;
+    this.#shardLabel = owner;
     this.id = id;
     this.summary = summary;
     this.firstOrder = sortable(summary.first);
@@ -168,7 +172,9 @@ export class Sstable {
     return undefined;
   }
 
-  /** Caches the block at which a seek starts, in the background. Returns no promise if it is cached. */
+  /**
+   * Caches the block at which a seek starts, in the background. Returns no promise if it is cached.
+   */
   prefetchAt(key: Uint8Array): Promise<unknown> | undefined {
     const store = this.#store;
     const fetch = (index: Uint8Array): Promise<void> | undefined => {
@@ -223,7 +229,7 @@ export class Sstable {
     this.largestRowBytes = largest;
   }
 
-  /** Returns its index. */
+  /** Returns its index, and reads it synchronously if it is not in memory. */
   index(): Uint8Array {
     const known = this.#pinned?.get(this.id) ?? this.#cachedIndex;
     if (known !== undefined) return known;
@@ -233,6 +239,7 @@ export class Sstable {
   }
 
   get #cachedIndex(): Uint8Array | undefined {
+    // An entry without a block has been evicted. The index may have been cached again since.
     if (this.#indexEntry?.block === undefined) {
       this.#indexEntry = this.#store.indexes.entryOf(this.id);
     }
@@ -276,6 +283,7 @@ export class Sstable {
     return number < this.summary.rowBlocks ? number : undefined;
   }
 
+  /** Returns a block by its number: a pinned one, a cached one, or else one that it reads now. */
   readonly #readBlock = (number: number): Uint8Array => {
     const { blocks } = this.#store;
     const id = this.firstId + number;
@@ -292,7 +300,7 @@ export class Sstable {
   #checked(block: Uint8Array | undefined, checksum: number): Uint8Array {
     if (hasChecksum(block, checksum)) return block;
     const why = block === undefined ? "a block is missing" : "a checksum is wrong";
-    throw this.#store.database.damaged(`${why} (${this.#owner})`);
+    throw this.#store.database.damaged(`${why} (${this.#shardLabel})`);
   }
 }
 

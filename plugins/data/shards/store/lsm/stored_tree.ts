@@ -9,6 +9,9 @@
  *
  * It has no locking of its own. Its user, stored_rows.ts, runs one asynchronous method at a time,
  * except for `tryPage`.
+ *
+ * A _tombstone_ marks a deleted row until a merge drops it, and other rows are _live_. Methods that
+ * take `after` handle one partition and return its `last` key, which is the next call's `after`.
  */
 import type { SqlBatch, SqlValue } from "../../../../../core/mod.ts";
 import type { StoredRow, StoredWrite } from "../database/checksums.ts";
@@ -53,6 +56,7 @@ export class StoredTree {
   readonly #store: BlockStore;
   readonly #name: ShardName;
   readonly #manifest: Manifest;
+  /** A checksum of the list of SSTables, as stored in the manifest. See `checkManifest`. */
   #digest = 0;
 
   /** Reads the list of SSTables. @throws if it is damaged. */
@@ -126,7 +130,7 @@ export class StoredTree {
     const readTotal = async (): Promise<number> => {
       const end = keyBytes(before);
       let total = 0;
-      await this.#visit(after, (row) => {
+      await this.#visitPartitionAfter(after, (row) => {
         if (row.compareKey(end) < 0) total += of === "count" ? 1 : row.end - row.keyStart;
       });
       return total;
@@ -139,7 +143,7 @@ export class StoredTree {
 
   /** Checks the first partition that has rows after a key, and returns its size. */
   async check(after: string): Promise<RowTotal | undefined> {
-    const last = await this.#visit(after);
+    const last = await this.#visitPartitionAfter(after);
     if (last === undefined) return undefined;
     return { total: this.version.partitions[this.version.partitionAt(last)].bytes, last };
   }
@@ -192,6 +196,7 @@ export class StoredTree {
       blockIdsOf(sstables),
       (blocks) => measureLiveBytes(sstables, blocks),
     );
+    // The first test was an estimate. With `liveBytes` known, this one uses the measurement.
     if (!partition.mayBeSparse) return false;
     await this.merge([{ partition, count: sstables.length }]);
     return true;
@@ -213,13 +218,17 @@ export class StoredTree {
    * Runs `visitRows` on the first partition that has rows after a key. The visitor must keep no
    * views.
    */
-  async #visit(after: string, visitor?: (row: RowCursor) => void): Promise<string | undefined> {
+  async #visitPartitionAfter(
+    after: string,
+    visitor?: (row: RowCursor) => void,
+  ): Promise<string | undefined> {
     const partition = this.#partitionAfter(after);
     if (partition === undefined) return undefined;
     const ids = blockIdsOf(partition.sstables);
     return await this.#store.borrow(ids, (blocks) => visitRows(partition, blocks, after, visitor));
   }
 
+  /** Returns the newest write of each key in some SSTables, including tombstones. */
   #writesIn(sstables: readonly Sstable[]): Promise<KeyWrite[]> {
     return this.#store.borrow(blockIdsOf(sstables), (blocks) => {
       using _pins = pin(sstables, blocks);
@@ -232,6 +241,7 @@ export class StoredTree {
     });
   }
 
+  /** Replaces SSTables in one transaction, and then switches to the new version. */
   async #commit(
     removed: readonly Sstable[],
     built: readonly NewSstable[],
@@ -257,6 +267,7 @@ export class StoredTree {
     const indexes = built.map(({ blocks }) => blocks.at(-1)!.slice());
     const digest = digestOf(this.#digest, [...removed, ...added]);
     await store.database.write([
+      // An SSTable's blocks have consecutive ids, from `firstId` to its index at `id`.
       deleteBlocks(removed.flatMap((it) => [it.firstId, it.id])),
       insertBlocks(values),
       ...this.#manifest.update(removed, added, digest, isComplete),

@@ -6,6 +6,11 @@
  * garbage collector has no work with them, and keys that collide cannot slow a lookup.
  *
  *     entry = owner:i32 keyLength:i32 valueLength:i32 key:utf16 value padding
+ *
+ * A lookup goes from the key's hash to a bucket of _slots_, from a slot to a _position_, and from
+ * that to an _offset_ in the log. Overwriting needs no update of the index: a slot whose position
+ * is more than the log's size behind its end is simply dead. A row that is known not to exist is
+ * cached too, without a value.
  */
 import { hashText, score } from "@mycnet/protocols/balancing";
 import type { Row } from "@mycnet/protocols/sessions";
@@ -20,15 +25,20 @@ const valueLengthWord = 2;
 const alignment = 16;
 /** The value length of a row that is known not to exist. */
 const absent = -1;
-/** The position in an unused slot, and the result of a search that finds nothing. */
+/**
+ * The position in an unused slot, and the result of a search that finds nothing. As -Infinity, it
+ * is never live, and is the first to be replaced in its bucket.
+ */
 const none = -Infinity;
 const slotsPerBucket = 8;
+/** The index has one slot for this many bytes of the log. */
 const bytesPerSlot = 128;
 const initialBytes = 16 * 1024;
 /** Growing blocks the event loop for as long as the copy takes, and unused pages take no memory. */
 const growthFactor = 8;
 /** A count of the records looks at no more slots, so that it does not block the event loop. */
 const maxCountedSlots = 512 * 1024;
+/** The first character of the key of a _record_, the main row of a session. */
 const recordMarkUnit = recordMark.charCodeAt(0);
 
 /** Rows by _owner_, a number that stands for a shard's copy, and key. It grows up to a limit. */
@@ -48,7 +58,7 @@ export class RowCache {
   #positions = new Float64Array();
   #lastOwner = 0;
   /** Caches the number of records of each owner, until the next change. */
-  #records: Map<number, number> | undefined;
+  #recordCounts: Map<number, number> | undefined;
 
   constructor(maxBytes: number) {
     this.#maxBytes = aligned(maxBytes);
@@ -62,12 +72,12 @@ export class RowCache {
 
   /** True if it has a row, which then counts as used. */
   touch(owner: number, key: string): boolean {
-    return this.#use(owner, key) !== none;
+    return this.#findAndRefresh(owner, key) !== none;
   }
 
   /** Returns a copy of a row, which then counts as used. */
   get(owner: number, key: string): Row | undefined {
-    const offset = this.#use(owner, key);
+    const offset = this.#findAndRefresh(owner, key);
     if (offset === none) return undefined;
     const length = this.#valueLengthAt(offset);
     if (length === absent) return { key, value: undefined, due: 0 };
@@ -85,7 +95,7 @@ export class RowCache {
   set(owner: number, { key, value }: Row): void {
     const size = entryBytes(key.length, value?.length ?? 0);
     const offset = this.#placeFor(owner, key, size);
-    this.#records = undefined;
+    this.#recordCounts = undefined;
     if (offset === none) return;
     this.#words[offset / 4] = owner;
     this.#words[offset / 4 + keyLengthWord] = key.length;
@@ -99,13 +109,13 @@ export class RowCache {
     const slot = this.#find(owner, key);
     if (slot === none) return;
     this.#positions[slot] = none;
-    this.#records = undefined;
+    this.#recordCounts = undefined;
   }
 
   /** Counts the records that an owner has. Above 64 MiB, that is an estimate from a sample. */
   countRecords(owner: number): number {
-    this.#records ??= this.#countAllRecords();
-    return Math.round(this.#records.get(owner) ?? 0);
+    this.#recordCounts ??= this.#countAllRecords();
+    return Math.round(this.#recordCounts.get(owner) ?? 0);
   }
 
   #countAllRecords(): Map<number, number> {
@@ -125,7 +135,7 @@ export class RowCache {
   }
 
   /** Returns the offset of a row's entry, after moving it to the front if it is old. */
-  #use(owner: number, key: string): number {
+  #findAndRefresh(owner: number, key: string): number {
     const slot = this.#find(owner, key);
     if (slot === none) return none;
     const offset = this.#offsetOf(slot);
@@ -182,13 +192,13 @@ export class RowCache {
     if (size > leftBytes) this.#end += leftBytes; // An entry never wraps around the log's end.
     const position = this.#end;
     this.#end += size;
-    this.#index(hash, position);
-    this.#records = undefined;
+    this.#addToIndex(hash, position);
+    this.#recordCounts = undefined;
     return position % this.#bytes.length;
   }
 
   /** Adds a position to the index, in place of the oldest slot of its bucket. */
-  #index(hash: number, position: number): void {
+  #addToIndex(hash: number, position: number): void {
     const first = this.#bucketOf(hash);
     let oldest = first;
     for (let slot = first + 1; slot < first + slotsPerBucket; slot++) {
@@ -207,6 +217,7 @@ export class RowCache {
     const buffer = new ArrayBuffer(length);
     this.#bytes = new Uint8Array(buffer);
     this.#bytes.set(old);
+    // This frees the old buffer now, without waiting for the garbage collector.
     old.buffer.transfer(0);
     this.#units = new Uint16Array(buffer);
     this.#words = new Int32Array(buffer);
@@ -216,7 +227,7 @@ export class RowCache {
     this.#hashes = new Uint32Array(slots);
     this.#positions = new Float64Array(slots).fill(none);
     positions.forEach((position, slot) => {
-      if (position !== none) this.#index(hashes[slot], position);
+      if (position !== none) this.#addToIndex(hashes[slot], position);
     });
   }
 
