@@ -111,6 +111,7 @@ export class FieldReader {
   }
 
   count(): number {
+    // A count has at most four bytes, of seven bits each.
     for (let value = 0, shift = 0; shift < 28; shift += 7) {
       const byte = this.#bytes[this.#skip(1)]!;
       value |= (byte & 0x7f) << shift;

@@ -6,6 +6,10 @@
  * A result is dropped when its client acknowledges it or its deadline has passed. The call's number
  * is still recognized then, so a wrong clock can make a retry fail but cannot make it run again.
  * Only idle clients above {@linkcode receiptLimits}`.idleClients` are forgotten entirely.
+ *
+ * Say that a client has acknowledged its calls below 5, and the result of call 7 has expired. Its
+ * `floor` is then 5, and `expired` is [7]. A retry of 4 or 7 is "gone", while call 6 may still run.
+ * The floor also rises when `expired` grows too long.
  */
 import { ChurnMap } from "../churn_map.ts";
 import { decode, encode } from "../codec/mod.ts";
@@ -80,6 +84,7 @@ export class ReceiptTable {
 
   /** Drops the results whose deadline has passed. It does so at most once a second. */
   expire(time: number): void {
+    // `abs`, because the clock may jump back.
     if (Math.abs(time - this.#sweptAt) < sweepPeriodMs) return;
     this.#sweptAt = time;
     for (const [id, client] of this.#clients) {

@@ -40,9 +40,8 @@ export interface SessionRecord {
   readonly stateVersion: number;
   /** The encoded state. */
   readonly state: Uint8Array;
-  /** The wall-clock time of the last recorded call, or 0 if the session does not expire. */
+  /** The wall-clock time from which its expiry counts, or 0 if it was stored without an expiry. */
   readonly usedAt: number;
-  /** The timers. */
   readonly timers: readonly StoredTimer[];
   /** The position of the events. Undefined until the first one is published. */
   readonly events: EventRange | undefined;

@@ -46,7 +46,7 @@ export interface TimerLossCount {
   readonly count: number;
   /** The due time of the run. The count is valid only while this equals the timer's. */
   readonly due: number;
-  /** The timer's state since the last crash. */
+  /** `waiting` if its handler was waiting for other work, and `parked` if it may not run. */
   readonly state: "running" | "waiting" | "parked";
 }
 
@@ -67,6 +67,7 @@ export type PolicyTuple = readonly [everyMs: number, start: number, attempts: nu
 /** A timer's origin as it is encoded. */
 export type OriginTuple = readonly [version: number, strippedFields: number, sentFields?: string];
 
+/** The place of `origin` in a tuple. A shorter tuple gives a timer without that property. */
 const originIndex = 6;
 
 /** Returns the timer that a decoded tuple holds. */

@@ -85,6 +85,7 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
     holds: () => hosting.types.some(isSessions) ? "hosted sessions" : undefined,
     uses: [outboxReceivers],
   });
+  // Only a short absence, such as a rolling restart, waits for the checks of schemas.
   contribute(holders, { holdings: (absence) => absence === "short" ? schemas.holdings : [] });
   const runningTimers = new RunningTimers(host);
   for (const holder of runningTimers.holders) contribute(holders, holder);
@@ -92,6 +93,7 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
   contribute(healthSources, () => hosting.health());
   const rulesByType = new WeakMap<ShardType, HostRules>();
   contribute(healthSources, () => expiryHealth(hosting.types.map((it) => rulesByType.get(it))));
+  // This plugin reports the shard runtime's health above, so the runtime must not do so too.
   hosting.isReportedBySessions = true;
   own({ [Symbol.dispose]: () => hosting.isReportedBySessions = false });
   return {

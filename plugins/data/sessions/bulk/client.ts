@@ -159,6 +159,8 @@ async function runOperation(
   const shards = await open(definition.name, { signal, timeoutMs });
   const id = host.id();
   const tally = new BulkTally();
+  // An import reports the fields that the schema does not know. For a table, `mask` tells the hosts
+  // which fields this program declares.
   const unknownFields = name === "import" ? "report" : undefined;
   const isTableImport = name === "import" && isTable(definition);
   const mask = isTableImport ? maskOf(definition.session.state, "input") : undefined;
@@ -212,6 +214,7 @@ async function importAll(
     const outcomes = await run.writer.create(writes, overwrite, run.tally);
     for (const [at, outcome] of outcomes.entries()) {
       const { key, state }: SessionWrite = writes[at];
+      // An outcome is a word, or an object with the reason why the write was refused.
       const isAccepted = typeof outcome === "string";
       run.tally.add(key, dryRun && isAccepted ? dryImport.add(key, state!, outcome) : outcome);
     }
@@ -240,6 +243,7 @@ async function decodeEach(
   });
 }
 
+/** Checks the sessions of an import, and yields them in rounds. An invalid one gets a `reason`. */
 async function* roundsOf(
   sessions: Parameters<SessionBulk["importMany"]>[0],
   definition: SessionDefinition,

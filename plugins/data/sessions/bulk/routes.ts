@@ -138,6 +138,7 @@ export function sessionBulkRoutes({ host, open }: BulkDependencies, findFilter?:
 async function oldestSchema(
   shards: BulkShards,
 ): Promise<{ stateVersion: number; schema: JsonSchema; hasTransforms?: boolean | undefined }> {
+  // `Infinity` makes the first answer replace this placeholder.
   let oldest: ReturnType<BulkRequests["stateSchema"]> = { stateVersion: Infinity, schema: "{}" };
   await forEachConcurrently(shards.all, concurrentShards, async (shard) => {
     const described = await shards.ask(shard, "stateSchema", null);
@@ -198,10 +199,12 @@ async function deleteSome(
       host.id(),
       shardMs,
     ),
+    // An operator has no definition, so the states are decoded as they are stored.
     decode: (sessions) =>
       Promise.resolve(
         sessions.map(encodedStateOf).map((state) => () => state && decodeState(state)),
       ),
+    // A write without a state is a deletion.
     plan: (key) => ({ key }),
   };
   const untilMs = host.now() + stepMs;

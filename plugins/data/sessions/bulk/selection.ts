@@ -74,6 +74,7 @@ export async function* pagesToDelete(
   const firstShard = cursor.shard === "live" ? 0 : Number(cursor.shard);
   for (const shard of shards.all.slice(firstShard)) {
     const first = cursor.shard === String(shard) ? cursor.key : "";
+    // The first page has the empty cursor, and starts where the caller's cursor says.
     const pages = eachPage((it) =>
       shards.ask(shard, "deletedKeys", { prefix, after: it || first })
     );

@@ -4,6 +4,14 @@
  * Each write takes its key's lock, so it is ordered among the session's calls. It is checked
  * against the expected state and the schema, and stored with a receipt, by which a retry is
  * recognized.
+ *
+ * A write without a `state` is a deletion. Its `expected` has three meanings:
+ *
+ * | `expected` | the write applies                       |
+ * |------------|-----------------------------------------|
+ * | a state    | only if the session still has it        |
+ * | null       | only if the session does not exist      |
+ * | undefined  | whatever is stored                      |
  */
 import { decode } from "@mycnet/protocols/codec";
 import { type StoredTimer, timerFromTuple } from "@mycnet/protocols/sessions";
@@ -68,15 +76,19 @@ async function applyWrite(
   const { type, term } = primary;
   const { id, name, client, sequence: acknowledged } = batch;
   const { key, state, stateVersion = type.stateVersion, expected } = batch.writes[at];
+  // The writes are numbered from the batch's `sequence`, which also acknowledges all lower numbers.
   const sequence = acknowledged + at;
   using lock = await lockKey(primary, key).catch(() => undefined);
   await term.prefetch(key);
   checkServing(primary);
+  // A receipt means that an earlier attempt has made the change, so a busy key does not matter.
   if (term.resultOf(client, sequence) !== undefined) return "changed";
   if (lock === undefined) return { reason: busy("the session").message };
   const record = term.recordOf(key);
   if (expected && !isSameState(expected, record)) return "conflict";
   try {
+    // `given` is the state as sent, `accepted` as migrated and parsed, and `after` as it is stored,
+    // which for an import over a table's record includes the stored fields that the importer lacks.
     const given = state && { stateVersion, state };
     const isEdited = batch.writes[at].isStored || name === "update";
     const namesUnknownFields = batch.unknownFields !== undefined;

@@ -1,4 +1,9 @@
-/** Sends the writes of one bulk operation to their shards. */
+/**
+ * Sends the writes of one bulk operation to their shards, in batches.
+ *
+ * Each write has a sequence number, and its shard stores a receipt under the writer's id and that
+ * number. So a batch that is sent again after a failover changes nothing twice.
+ */
 import {
   forEachConcurrently,
   keyProblem,
@@ -90,6 +95,7 @@ function problemOf({ key, state }: SessionWrite): string | undefined {
   if (state !== undefined && state.length > sessionLimits.stateBytes) {
     return `the state has ${state.length} bytes; the limit is ${sessionLimits.stateBytes}`;
   }
+  // A key that would be stored under another, as one with a byte order mark, is refused too.
   return keyProblem(key) ?? (storedKeyOf(key) === key ? undefined : markedKeyError().message);
 }
 

@@ -92,7 +92,10 @@ export async function readCopy(
   }
 }
 
-/** Returns undefined if the primary has to answer. */
+/**
+ * Returns undefined if the primary has to answer, and `{ record: undefined }` for an absent key.
+ * @param id `reader.id` from before any wait, by which the reader notices that it has changed.
+ */
 function findRecord(
   type: SessionType,
   reader: CopyReader,

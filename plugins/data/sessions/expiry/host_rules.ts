@@ -4,8 +4,13 @@
  * A shard may shorten its rule only when no host has a longer one (see shard_expiry.ts). A host
  * that is down may come back with a longer rule, so it is awaited until it has left for good.
  *
- * A survey asks all hosts. One that does not answer is awaited while it holds a copy or is expected
- * back, and for `departureGraceMs` after that. So is one that showed another rule and then left.
+ * A survey asks all hosts. One that showed another rule and then left gets a grace period too.
+ *
+ * | a host that                               | is                                        |
+ * |-------------------------------------------|-------------------------------------------|
+ * | answers                                   | counted in `longest`                      |
+ * | is silent, and has a copy or will return  | awaited, and its grace period starts anew |
+ * | is silent, and seems to have left         | awaited until its grace period ends       |
  */
 import {
   codeOf,

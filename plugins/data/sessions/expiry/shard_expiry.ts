@@ -12,6 +12,10 @@
  *
  * Until the upgrade is finalized nothing is recorded, and a primary follows its own code for the
  * sessions that were used under a rule.
+ *
+ * So there are three rules: `type.rule` is this host's code, `#recorded` is the shard's row, and
+ * `lifetime` is in force, as the longer of the two. A rule's `from` says whether a life counts from
+ * a session's creation or its last call, and a record's `usedAt` is that time.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
@@ -151,13 +155,17 @@ export class ShardExpiry implements TermPart {
       : isSameRule(this.#recorded.rule, type.rule);
   }
 
-  /** Due times that are too early need no pass: the scheduler corrects each when it comes. */
+  /**
+   * Records the rule in force if it is longer than the recorded one. Due times that are too early
+   * need no pass: the scheduler corrects each when it comes.
+   */
   #recordLongerRule(): void {
     const { rule } = this.lifetime;
     if (this.#recorded === undefined || isSameRule(rule, this.#recorded.rule)) return;
     this.#storeRule({ rule, earlier: undefined, position: this.#recorded.position });
   }
 
+  /** Asks all hosts for their rules, and records the longest if that is allowed. */
   async #followHosts(): Promise<void> {
     const { type, term } = this.#primary;
     // A rule is dated, so it needs a clock that agrees with others. Asking starts that comparison.

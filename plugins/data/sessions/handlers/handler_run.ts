@@ -30,6 +30,7 @@ export class HandlerRun implements CallFacts, ParentCall, NestedCall {
   readonly #parent: ParentCall;
   #controller: AbortController | undefined;
   #nested: Set<NestedCall> | undefined;
+  /** Set once it is aborted. The reason is wrapped, because it may be undefined. */
   #aborted: { readonly reason: unknown } | undefined;
 
   /** @param sessions the sessions, as `type/key`, that are locked while the handler's calls run. */
@@ -98,6 +99,7 @@ export class HandlerRun implements CallFacts, ParentCall, NestedCall {
     return this.#call.deadline();
   }
 
+  /** Registers a call that the handler makes, so that `abort` cancels it. */
   adopt(nested: NestedCall): void {
     if (this.#aborted !== undefined) return nested.cancel();
     this.#nested ??= new Set();

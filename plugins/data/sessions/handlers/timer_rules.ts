@@ -57,6 +57,7 @@ export function scheduleOf(
   if (!Number.isFinite(at)) throw new TypeError(`setTimer: after is ${after}, which is no time`);
   const due = Math.ceil(Math.max(-latestMs, Math.min(at, latestMs)));
   if (everyMs === undefined && attempts === undefined) return { due, policy: undefined };
+  // In a policy, 0 means no interval, or no limit on attempts.
   return { due, policy: { everyMs: everyMs ?? 0, start: due, attempts: attempts ?? 0 } };
 }
 

@@ -106,6 +106,7 @@ export class Eraser {
   *#resultRemovals(key: string, erasure: Row): Generator<Removal> {
     const { type, term } = this.#history;
     const change = this.#history.changeAt(positionOf(erasure));
+    // If the erasing change has expired, its time is unknown, and all results are erased.
     const erasedAt = change === undefined ? Infinity : viewChange(change).time;
     const { after: start, before } = resultRowsOf(key);
     const after = this.#cursor?.erasure === erasure.key ? this.#cursor.result : start;

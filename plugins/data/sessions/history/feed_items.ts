@@ -58,6 +58,7 @@ export async function itemsOf(
 ): Promise<FeedItem[]> {
   const stored = storedItemsOf(host, from, page);
   const sessions = stored.map(({ change: { key }, after }) =>
+    // A deletion has no state, and gets version 0.
     listedState(key, after?.stateVersion ?? 0, after?.state)
   );
   const version = definition.session.stateVersion ?? 1;

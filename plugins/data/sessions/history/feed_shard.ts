@@ -38,6 +38,9 @@ export class FeedShard {
   /** For each reinstated key, the position up to which its changes are superseded. */
   readonly #supersededTo = new Map<string, number>();
   #items: FeedItem[] = [];
+  /**
+   * The cursor after the current page. `cursor` becomes this very object when the page is complete.
+   */
   #pageEnd: FeedCursor | undefined;
 
   constructor(host: Host, number: number) {
@@ -86,7 +89,10 @@ export class FeedShard {
     if (aheadTo !== undefined) this.#supersededTo.set(key, aheadTo);
   }
 
-  /** True if the handler has had a later state of an item's key. */
+  /**
+   * True if the handler has had a later state of an item's key. An item that `isCurrent` is a retry
+   * or a redelivery, with the key's present state, and is never passed over.
+   */
   #isSuperseded({ change: { key, position }, isCurrent }: FeedItem): boolean {
     return !isCurrent && position <= (this.#supersededTo.get(key) ?? -1);
   }

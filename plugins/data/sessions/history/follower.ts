@@ -4,6 +4,14 @@
  * A consumer continues from the progress that the shards have stored. If it has none, or has missed
  * changes, it starts with a listing, which delivers all sessions. A `Feed` does the reading. This
  * file starts one again whenever it ends, hands the progress over at a stop, and reports health.
+ *
+ * A feed ends in one of three ways:
+ *
+ * | cause                  | then                                                            |
+ * |------------------------|-----------------------------------------------------------------|
+ * | `restart`              | this node starts a new listing, and stores no progress          |
+ * | `resign`               | it stores its progress, and lets another node run the consumer  |
+ * | a lost election, stop  | it stores its progress, if the shards still accept that         |
  */
 import {
   abortSafely,
@@ -171,7 +179,8 @@ export class Follower {
     });
     running.knownLosses = feed.lossCounts;
     if (running.mustRestart) return;
-    // Storing the last positions keeps the next node from repeating changes.
+    // Storing the last positions keeps the next node from repeating changes. The shards are opened
+    // again, because the feed's signal has aborted.
     const last = await this.#open(type, { timeoutMs: handoverMs });
     const stores = feed.shards.filter((it) => it.cursor !== undefined)
       .map((it) => last.ask(it.number, "acknowledge", feed.progressOf(it)));
@@ -240,6 +249,7 @@ export class Follower {
   #health(): HealthReport {
     const troubled = [...this.#running.values()].filter((it) => it.state.failure !== undefined);
     if (troubled.length === 0) return { status: "healthy" };
+    // A consumer that still flows only lacks some keys, so it is named last.
     const stuck = troubled.filter((it) => !it.state.isFlowing);
     const incomplete = troubled.filter((it) => it.state.isFlowing);
     const reason = joinProblems([...stuck, ...incomplete].map(problemOf));

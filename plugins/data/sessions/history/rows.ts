@@ -10,6 +10,10 @@
  * ```
  *
  * A position is a number that rises with each change of a shard.
+ *
+ * The changes of a session form a _chain_: its record or a head points to the last, and each change
+ * to the previous one. A range ends at the character that follows its prefix in ASCII, such as `h;`
+ * for `h:`.
  */
 import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
 import {
@@ -84,14 +88,14 @@ type StoredChange = [
 /**
  * The digits of the last millisecond. Most changes share it, and converting a large number is slow.
  */
-let converted = { ms: -1, digits: "" };
+let lastMillisecond = { ms: -1, digits: "" };
 
 function positionText(position: number): string {
   const ms = Math.floor(position / positionsPerMs);
-  if (ms !== converted.ms) {
-    converted = { ms, digits: ms.toString(32).padStart(positionLength - 2, "0") };
+  if (ms !== lastMillisecond.ms) {
+    lastMillisecond = { ms, digits: ms.toString(32).padStart(positionLength - 2, "0") };
   }
-  return converted.digits + lastDigits[position % positionsPerMs];
+  return lastMillisecond.digits + lastDigits[position % positionsPerMs];
 }
 
 /** Returns the position at the end of a row's key. */
@@ -134,7 +138,7 @@ export function headRows(key: string, below: number): RowRange {
   return { after: headRow(key, 0), before: headRow(key, below) };
 }
 
-/** Returns the next key with a prefix that has a head row, in the order of the rows. */
+/** Returns the next deleted session with a prefix that has a history, in the order of the rows. */
 export function nextDeletedKey(
   scan: (range: RowRange) => Iterable<Row>,
   prefix: string,
@@ -227,6 +231,8 @@ export function maxHistoryBytes(
   const { after: recordPrefix } = recordRows;
   for (const { key, value } of rows.filter((it) => it.key.startsWith(recordPrefix))) {
     bytes += value?.length ?? 0;
+    // The first write of a key adds its old state and the overhead. A later one only replaces the
+    // new state.
     if (staged.has(key)) bytes -= staged.get(key)!.value?.length ?? 0;
     else bytes += overheadBytes + bytesPerKeyCharacter * key.length + (read(key)?.length ?? 0);
   }

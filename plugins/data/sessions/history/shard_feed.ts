@@ -5,6 +5,10 @@
  * A new consumer also needs a listing of all existing sessions, whose pages are interleaved with
  * the changes. A session's current state is sent only once the page has reached the last change, so
  * that no older state of that session can follow it.
+ *
+ * A page can carry sessions in three ways: `records` continue the listing, `current` are the keys
+ * that are retried or redelivered, and `ahead` are retried keys of a consumer that is blocked at
+ * its next change. Only those go before the changes.
  */
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import { z } from "zod";
@@ -90,6 +94,7 @@ export const shardFeed: HistoryHandlers<
 
   acknowledge({ term, consumers }, input) {
     const canContinue = consumers.advance(progressSchema.parse(input));
+    // A gap of 0 stores the progress at once.
     if (canContinue) consumers.flush(input.name, 0);
     return term.answer(canContinue);
   },

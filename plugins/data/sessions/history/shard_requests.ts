@@ -70,6 +70,7 @@ export const historyWrites: HistoryHandlers<
   async trimHistory(primary, { before, dryRun }) {
     const { term, history, consumers } = primary;
     history.checkKept();
+    // A position is at least its change's time, in `positionsPerMs`.
     const limit = Math.floor(z.number().parse(before)) * positionsPerMs;
     const range = changeRowsUpTo(history.start, Math.max(history.start, limit));
     const [last] = term.copy.scanBackward(range);
@@ -82,6 +83,7 @@ export const historyWrites: HistoryHandlers<
   },
 
   dropHistory({ term, history, consumers }) {
+    // A retention of 0 ends the history.
     history.keep(0);
     for (const name of consumers.names) consumers.drop(name);
     return term.answer(undefined);
@@ -135,6 +137,7 @@ function pageOfKey(
     changes.push(row);
     lastPosition = position;
     bytes += value.length;
+    // The earlier changes are erased, even if their rows are not deleted yet.
     if (viewChange(row).erases) break;
   }
   return { changes };

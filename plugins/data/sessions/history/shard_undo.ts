@@ -6,6 +6,10 @@
  * session to the state at a position, whatever has happened since.
  *
  * Both record their own changes with an id, by which a retry is recognized.
+ *
+ * An undo's `target` is the id to take back, and its `id` is its own. A change _stands_ unless a
+ * later undo has taken it back. A revert's `before` selects the state before the change at its
+ * position, instead of the one after.
  */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
@@ -107,6 +111,7 @@ export const shardUndo: HistoryHandlers<"undo" | "revert"> = {
  */
 function firstCompletePosition({ history: { start, settings } }: HistoryPrimary): number {
   const marginMs = Math.min(maxPauseMs, settings.retentionMs / 2);
+  // A start of 0 means that nothing has expired or was dropped.
   return start === 0 ? 0 : start + marginMs * positionsPerMs;
 }
 
@@ -176,7 +181,8 @@ function failed(key: string, reason: string): Partial<UndoCounts> {
 }
 
 /**
- * Returns the deletion whose timers a revert restores: `entry`, or an absent session's last change.
+ * Returns the deletion whose timers a revert restores: `entry` if the revert goes back before that
+ * deletion, or else the last change of a session that is absent now.
  */
 function deletionToRevert(
   primary: HistoryPrimary,
@@ -199,6 +205,7 @@ function timersAfter(
   if (deletion === undefined) return { counts: {} };
   const row = history.changeAt(deletion.position);
   const deleted = row && decodeChange(row).timers;
+  // Older rows do not record the timers of a deletion.
   if (deleted === undefined) return { counts: { unknownTimers: 1 } };
   const present = term.recordOf(key)?.timers ?? [];
   const presentNames = present.map((it) => it.name);

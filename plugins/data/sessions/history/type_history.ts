@@ -90,6 +90,7 @@ export class TypeHistory implements HostedFeature<HistoryPrimary> {
     return this.#stopped.signal;
   }
 
+  /** Starts the history, its consumers and its trimming on a shard that this node now leads. */
   lead(primary: SessionPrimary): HistoryPrimary {
     const history = new ShardHistory(primary.type, primary.term);
     const consumers = new ShardConsumers(history);
@@ -109,6 +110,7 @@ export class TypeHistory implements HostedFeature<HistoryPrimary> {
     this.#stopped.abort();
   }
 
+  /** Retries until every shard has confirmed the retention, or the type is no longer hosted. */
   async #sendRetention(): Promise<void> {
     const { signal } = this.#stopped;
     const input = { retentionMs: declaredRetentionMs(this.type) };

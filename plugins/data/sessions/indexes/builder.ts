@@ -101,7 +101,7 @@ export class Builder {
         warnings.push(...this.#health.warningsOf(spec.signature));
       });
     }
-    await attempt(label, () => this.#sweep());
+    await attempt(label, () => this.#deleteGarbage());
     this.problem = problems[0];
     this.warning = warnings[0];
   }
@@ -111,11 +111,11 @@ export class Builder {
     let hasMore = true;
     while (hasMore) hasMore = await this.#backfillSome(signature);
     const index = indexes.current(signature);
-    if (index?.filled !== undefined) await this.#project(index);
+    if (index?.filled !== undefined) await this.#projectAndClaim(index);
   }
 
   /** Advances the projections of a filled index, and then the claims of a unique one. */
-  async #project(before: ShardIndex): Promise<void> {
+  async #projectAndClaim(before: ShardIndex): Promise<void> {
     const indexes = this.#indexes;
     const { signature, unique } = before.spec;
     const delayMs = await this.projector.run(before);
@@ -141,6 +141,7 @@ export class Builder {
     if (index.spec.unique && index.round === undefined) return false;
     using _step = await steps.acquire();
     await indexes.term.copy.prefetchRange(index.position, stepLimits.rows);
+    // The index has changed during the wait, so the caller tries again with the new one.
     if (indexes.current(signature) !== index) return true;
     // An empty shard writes no entries, so a new type need not wait for disk space.
     if (!indexes.term.isEmpty(recordRows)) indexes.term.growth.checkRoom();
@@ -201,7 +202,7 @@ export class Builder {
   }
 
   /** Deletes the rows of the indexes and projections that no longer exist. */
-  async #sweep(): Promise<void> {
+  async #deleteGarbage(): Promise<void> {
     const indexes = this.#indexes;
     const ids = indexes.catalog.active.map((it) => `${it.id} ${it.projections.map(({ id }) => id)}`)
       .join();

@@ -65,7 +65,8 @@ export function entriesFor(type: string, spec: IndexSpec, conditions: object): E
   const bounds = orderBy === undefined ? undefined : given.get(orderBy);
   const range = bounds === undefined ? allPositions : rangeOf(`${label}: "${orderBy}"`, bounds);
   const terms = combinations(label, choices);
-  // An over-long value has no term, so its query asks for one that no session has.
+  // An over-long value has no term, so its query asks for one that no session has. A query with
+  // `anyOf` sends `terms`, unless it has exactly one, and its `term` is then a placeholder.
   const isSingle = terms.length === 1 || !on.some((it) => isAnyOf(given.get(it)));
   const wanted = isSingle ? { term: terms[0] ?? absentTerm } : { term: absentTerm, terms };
   return {
@@ -200,6 +201,7 @@ function positionOfCursor(signature: string, cursor: string): string | undefined
   try {
     const bytes = Uint8Array.fromBase64(cursor.slice(cursorTagLength), { alphabet: "base64url" });
     const position = decodeUtf8(bytes);
+    // The pattern is an optional ordered value, which starts with a digit, a space, and a key.
     const isPosition = /^(\d[^ ]*)? [^ ]+$/.test(position) &&
       cursorOf(signature, position) === cursor;
     return isPosition && position.length <= maxPositionLength ? position : undefined;

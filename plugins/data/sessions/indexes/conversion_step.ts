@@ -47,8 +47,12 @@ export class ConversionStep {
   }
 
   /**
-   * Appends the rows for the conversion of one session.
+   * Appends the rows for the conversion of one session. There are three cases:
+   * - The conversion has failed: the session gets a `failed` mark with the reason.
+   * - It has filled in a computed default: the state is stored with that, if its key is free.
+   * - Otherwise the session gets its entries in the projection.
    * @param given the state that was converted.
+   * @param result the converted state, or as a string, why there is none.
    */
   record(given: KeyedState, result: ConvertedState): void {
     const { type, term } = this.#indexes;
@@ -106,6 +110,7 @@ export class ConversionStep {
   #contradictsDeclaration(stored: Entries, converted: Entries): boolean {
     const { unchangedSince = Infinity, stateVersion, defaulted } = this.#projection;
     const isDeclared = stored.stateVersion >= unchangedSince && stored.stateVersion < stateVersion;
+    // Further terms may come from a default, which the declaration does not cover.
     const mayBeDefault = defaulted.length > 0 && stored.terms.length < converted.terms.length;
     return isDeclared && !mayBeDefault && !haveSamePlaces(stored, converted);
   }

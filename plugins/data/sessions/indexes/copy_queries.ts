@@ -7,6 +7,10 @@
  *
  * A copy may also lag behind its log. A query waits only for the unapplied log entries that concern
  * it: those that change an index's status, an entry of the queried values, or a returned session.
+ *
+ * A copy with unapplied entries `hasSkipped`. Its `untilCurrent` takes a test for row keys, and
+ * waits for the entries that write such a row. A _projection_ is the index as one version of the
+ * code sees it.
  */
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import type { ConfirmedCopy, CopyReader } from "../../shards/reads/copy_reader.ts";
@@ -134,6 +138,7 @@ function partOfCopy(
 /** Returns the view of the index that gives the caller a complete answer, if the copy has one. */
 function completeViewFor(status: IndexStatus, input: EntriesInput): Part["within"] | undefined {
   const { index, isWhole, newestVersion, outdated } = status;
+  // || An operator's query sees the index as the primary's code does, so it goes there.
   if (!isWhole || input.stateVersion === asStored.stateVersion) return undefined;
   if (input.partition !== undefined && !index.isPartitioned) return undefined;
   if (hasDiverged(index, newestVersion, input.stateVersion)) return undefined;

@@ -40,7 +40,6 @@ export function isIndexValue(value: unknown): value is IndexValue {
   return value === null || ["string", "boolean", "bigint"].includes(typeof value);
 }
 
-/** Encodes a value. */
 export function encodeValue(value: IndexValue): string {
   if (typeof value === "string") return kinds.string + encodeText(value);
   if (typeof value === "number") return kinds.number + encodeNumber(value);
@@ -49,7 +48,10 @@ export function encodeValue(value: IndexValue): string {
   return value === null ? kinds.null : kinds.date + encodeNumber(value.getTime());
 }
 
-/** Encodes a string, such as a session's key. */
+/**
+ * Encodes a string, such as a session's key. Characters up to "!" are escaped with "!", and lone
+ * surrogates with U+D7FF, as is that character itself. Both keep the order.
+ */
 export function encodeText(text: string): string {
   return text.replace(unsafeCharacter, (character) => {
     const code = character.charCodeAt(0);
@@ -73,6 +75,7 @@ export function decodeText(encoded: string): string {
  * Writes a float's bits in hex. Flipping the sign bit, or all bits if negative, makes them sort.
  */
 function encodeNumber(value: number): string {
+  // -0 and 0 must have the same encoding.
   float.setFloat64(0, value === 0 ? 0 : value);
   const isNegative = value < 0;
   const high = isNegative ? ~float.getUint32(0) : float.getUint32(0) | 0x80000000;

@@ -4,6 +4,9 @@
  * An entry has a term, which is the encoded values of the `on` fields, and an order, which is the
  * encoded value of `orderBy`. An array gives one entry for each item, and a missing field gives
  * none.
+ *
+ * In an index on `["owner", "tags"]`, the state `{ owner: "ada", tags: ["x", "y"] }` has two terms:
+ * those of ("ada", "x") and ("ada", "y").
  */
 import { utf8Length } from "@mycnet/protocols/utf8";
 import { indexLimits } from "../../../../core/mod.ts";
@@ -78,6 +81,7 @@ export function entriesOf(
     terms = reader.combine(terms, reader.read(state, paths[at], !spec.unique));
   }
   const orders = spec.orderBy === undefined ? [""] : reader.read(state, paths.at(-1)!, false);
+  // A session without the ordered field gets a fixed order, or in an older index no entries.
   if (orders.length === 0 && hasUnordered) orders.push(missingOrder);
   if (terms.length > 1 && orders.length > 0) reader.checkOrderSize(terms.length, orders[0]);
   const isOutdated = stateVersion < spec.stateVersion;

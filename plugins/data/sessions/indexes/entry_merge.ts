@@ -3,6 +3,8 @@
  *
  * A term is one queried value. Each shard has the entries of each term sorted by position. The next
  * entry of such a list is its head, and the merge repeatedly takes the first of all heads.
+ *
+ * An entry's `order` is its position in the form that JavaScript compares in the index's order.
  */
 import { sortable } from "../../shards/rows/row_order.ts";
 import { isVisible } from "./projected_entries.ts";
@@ -139,6 +141,7 @@ function scannedHead(scan: Scan, term: number, rows: Iterator<{ key: string }>):
   return { part: scan.part, position, order: sortable(position), term, next };
 }
 
+/** Returns a term's rows. Without projections all are visible, so their values need not be read. */
 function visibleRows({ part, range, isBackward }: Scan, group: string): Iterator<{ key: string }> {
   const { copy } = part;
   const rows = rowsIn(group, range);

@@ -100,6 +100,7 @@ function hasOneRowEach({ groups, index }: Part): boolean {
   return groups.length === 1 && index.lastProjection === undefined;
 }
 
+/** Counts rows without decoding them. It needs `hasOneRowEach`. */
 async function countRows(scan: Scan, step: QueryStep): Promise<number> {
   const { part } = scan;
   let rest = scan;
@@ -159,6 +160,7 @@ class UndecodedEntry {
   }
 }
 
+/** Prefetches each term's range. A group that is to be cached is also read from its start. */
 function prefetchScan({ part, range, isBackward }: Scan): Promise<unknown> | undefined {
   const { copy, groups } = part;
   const reads: Promise<unknown>[] = [];
@@ -174,6 +176,7 @@ function prefetchScan({ part, range, isBackward }: Scan): Promise<unknown> | und
   return reads.length > 1 ? Promise.all(reads) : reads[0];
 }
 
+/** Prefetches what the next step of a paused scan will read. */
 function prefetchRest(scan: Scan): Promise<unknown> | undefined {
   const { part: { groups, copy }, range, isBackward } = scan;
   if (isBackward || groups.length > 1) return prefetchScan(scan);

@@ -51,6 +51,7 @@ export async function queryPageAt(
   input: PageInput,
   offset: number,
 ): Promise<MergedPage> {
+  // An empty `anyOf` finds nothing at any offset.
   if (input.terms?.length === 0) return await queryPage(hosts, input, false);
   return await new OffsetQuery(hosts, input, offset).read();
 }
@@ -150,6 +151,7 @@ class OffsetQuery {
     return entryCount > offset ? "mayHaveEntries" : "pastLastEntry";
   }
 
+  /** Asks each shard for enough samples to cover so many `entries`. */
   async #askSamples(stride: number, entries: number): Promise<ShardSamples[]> {
     const input = { ...this.#round, stride, limit: Math.ceil(entries / stride) };
     const answers = await this.#hosts.readHosts(this.#shards, "samples", () => input);

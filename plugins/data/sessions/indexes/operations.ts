@@ -30,6 +30,7 @@ export async function listIndexes({ hosts, declared }: IndexOperator): Promise<I
   const [all, signatures] = await Promise.all([readIndexes(hosts, "describe"), declared()]);
   const views = await Promise.all(all.map(async (parts): Promise<IndexView> => {
     const { signature, name, on, orderBy, unique } = parts[0].spec;
+    // A unique index is ready only once its latest round of claims has ended.
     const isReady = (it: ShardIndexStatus) =>
       it.waitsFor === undefined && (!unique || (it.hasAllClaims && it.round === it.claimedRound));
     const readyShards = parts.filter(isReady).length;
@@ -66,6 +67,7 @@ function stateOf(parts: readonly ShardIndexStatus[], isReady: boolean): IndexVie
   return isReady ? "ready" : "building";
 }
 
+/** Returns the keys of the sessions that share a unique value, in one group for each value. */
 async function duplicatesOf(
   hosts: IndexHosts,
   parts: readonly ShardIndexStatus[],
@@ -167,6 +169,9 @@ export async function checkIndex(
   };
 }
 
+/**
+ * Reads a cursor of the form `<shard>/<last row>`, which is valid only for one layout of shards.
+ */
 function parseCheckCursor(text: string, hosts: IndexHosts): { shard: number; after: string } {
   const cursor = cursorOfLayout(hosts.layout, text);
   if (cursor === undefined) {

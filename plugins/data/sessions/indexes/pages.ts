@@ -86,6 +86,7 @@ async function lookUpUnique(hosts: IndexHosts, input: PageInput): Promise<Merged
     [homeOf(hosts, term)],
     (terms) => ({ signature, terms, level, losses: hosts.losses }),
   );
+  // "none" is certain. An empty list or null is not, so the search of all shards below follows.
   if (claimingShards === "none") return { sessions: [], next: undefined };
   const page = await readShards(hosts, claimingShards ?? [], { ...input, isProbe: true });
   if (page.sessions.length > 0) return page;

@@ -104,6 +104,7 @@ export class PrimaryIndexes implements TermPart {
     this.own.catalog.inherit((left("indexes") as readonly InheritedIndex[][]).flat());
   }
 
+  /** True until every index is filled, and every unique one has all its claims. */
   get isRebuilding(): boolean {
     const { isVoid, active } = this.own.catalog;
     return isVoid ||
@@ -118,6 +119,7 @@ export class PrimaryIndexes implements TermPart {
     const isIncomplete = catalog.all.some((it) =>
       it.isDropping || (it.spec.unique && !it.hasAllClaims)
     );
+    // The other shards must learn of this host's higher state version, for their unique indexes.
     const isNewer = catalog.active.some(({ spec }) =>
       spec.unique && spec.stateVersion < type.stateVersion
     );

@@ -8,6 +8,10 @@
  * One row lists a session's conversions, so that a host without their code can remove their
  * entries. The value of each entry says which projections see it, so that a query reads no other
  * row.
+ *
+ * Say that a session's stored state has the term "a", and projection 2 sees "b" instead. Its entry
+ * for "a" then has the value `[true, [2]]`: stored, but not in projection 2. The entry for "b" has
+ * `[false, [2]]`: not stored, but in projection 2.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";

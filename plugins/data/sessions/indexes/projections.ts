@@ -9,6 +9,10 @@
  * it. A session keeps the entries of its stored state, and gets further ones only in the
  * projections where its values differ (projected_entries.ts). A _pass_ over all sessions finds
  * those (projector.ts). A query is answered from a _view_: a projection, or the stored states.
+ *
+ * `covers(a, b)` is true if level `a` is the same as `b` or newer. `defaulted` lists the fields
+ * whose defaults may affect the index. `unchangedSince` is a program's declaration that `migrate`
+ * has changed no indexed value since that state version.
  */
 import { recordRows } from "../../shards/rows/row_order.ts";
 import type { Entries } from "./entries.ts";

@@ -1,4 +1,7 @@
-/** The admin routes about indexes. */
+/**
+ * The admin routes that list, query, check, rebuild and drop indexes. An operator has no definition
+ * of the type, so a query uses the index that the shards have stored (`asStored`).
+ */
 import { z } from "zod";
 import {
   type Host,

@@ -23,6 +23,9 @@
  *
  * A state key encrypts rows' values but not their keys. So `<hash>` is a keyed hash of the term,
  * whose secret is in the catalog's value.
+ *
+ * A range ends with a character that sorts after all that can follow its prefix: `~` after a
+ * letter, and `!` after a space.
  */
 import { encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";

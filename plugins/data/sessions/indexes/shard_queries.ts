@@ -6,6 +6,9 @@
  * 1. the prepared transactions that change a session with one of the queried values, called terms;
  * 2. the conversion of changed sessions, if the caller's code sees the index through a projection;
  * 3. a commit, or the backups' confirmation that this node is still the primary.
+ *
+ * A _projection_ is the index as one version of the code, its _level_, sees older states. A part's
+ * view, `within`, is a projection, or `"stored"` for the states as they are stored.
  */
 import { sessionOfRow } from "@mycnet/protocols/sessions";
 import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
@@ -122,6 +125,7 @@ function partOf(primary: IndexedPrimary, input: QueryInput, hashes: TermHashes):
     throw lacksPartitions(type.name, index);
   }
   const obstacle = obstacleTo(primary, index, input);
+  // A probe may miss sessions, since its caller asks again if it finds none.
   if (obstacle === undefined || (obstacle.needsNewerCaller && input.isProbe)) {
     // An operator has no code, and sees the index as this host's code does.
     const isOperator = input.stateVersion === asStored.stateVersion;

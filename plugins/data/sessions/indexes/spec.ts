@@ -25,11 +25,11 @@ export interface IndexSpec {
   readonly unchangedSince?: number | undefined;
 }
 
-const known = new WeakMap<SessionDefinition, readonly IndexSpec[]>();
+const specsByDefinition = new WeakMap<SessionDefinition, readonly IndexSpec[]>();
 
 /** Returns the indexes that a definition declares. */
 export function specsOf(definition: SessionDefinition): readonly IndexSpec[] {
-  return known.getOrInsertComputed(definition, () => {
+  return specsByDefinition.getOrInsertComputed(definition, () => {
     const declared = Object.entries(definition.session.indexes ?? {});
     return declared.map(([name, index]) => specOf(definition, name, index));
   });

@@ -30,6 +30,7 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
   readonly declared: readonly IndexSpec[];
   readonly isEncrypted: boolean;
   readonly type: SessionType;
+  /** Returns the cluster's format, which rises when an upgrade is finalized. */
   readonly format: () => number;
   readonly #isPlaced: () => boolean;
   readonly #primaries: () => IndexedPrimary[];
@@ -85,6 +86,7 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
     if (this.declared.length > 0) this.coordinate();
   }
 
+  /** Has the coordinator run, or run once more if it is running. */
   coordinate(): void {
     this.#isDue = true;
     if (!this.#isCoordinating) void withoutCallContext(() => this.#run());

@@ -13,6 +13,15 @@
  * A shard answers that a term is `taken`, `free`, or `busy`, which means undecided: ask again. A
  * _passive_ claimant only searches for duplicates, so it overtakes and aborts nothing. During a
  * deploy, each version of the code has its own _view_ of an index, also called a projection.
+ *
+ * Four methods look at a term in this shard:
+ *
+ * | method      | considers                                                                     |
+ * |-------------|-------------------------------------------------------------------------------|
+ * | `isHeld`    | the entries, in any view                                                      |
+ * | `isPending` | the attempts and the transactions that may still add an entry                 |
+ * | `holding`   | the entries in a claimant's views, and transactions, which it may abort       |
+ * | `answer`    | `holding`, and then this shard's own attempt, which it may mark as overtaken  |
  */
 import { type Row, sessionOfRow } from "@mycnet/protocols/sessions";
 import { hasPriority } from "@mycnet/protocols/transactions";
@@ -79,6 +88,7 @@ export class UniqueTerms {
   readonly #transactions: ShardParticipant;
   /** By signature and term. */
   readonly #attempts = new Map<string, Attempt>();
+  /** Caches the entries of a staged row, by the id of the index. */
   readonly #stagedEntries = new WeakMap<Row, Map<string, Entries>>();
 
   constructor(indexes: ShardIndexes, transactions: ShardParticipant) {
@@ -153,6 +163,7 @@ export class UniqueTerms {
    * `ownKey`. It aborts the transactions that want the term and must give way to the claimant.
    */
   holding(index: ShardIndex, term: string, claimant: Claimant, ownKey?: string): Holding {
+    // An index that is still being built may lack the entry of a session with the term.
     if (index.filled === undefined && !claimant.isPassive) return "busy";
     const staged = this.#stagedSessions(index, term).filter((it) => it.key !== ownKey);
     let holding: Holding = "free";
@@ -176,7 +187,10 @@ export class UniqueTerms {
     return holding;
   }
 
-  /** Claims terms, and returns for each the shards that had claimed it before. */
+  /**
+   * Only stores claims, and returns for each term the shards that had claimed it before.
+   * @param needsAll refuses an answer that may lack a claimant, as during a round of claims.
+   */
   register(
     hosts: IndexHosts,
     { signature, stateVersion }: IndexSpec,
@@ -196,7 +210,7 @@ export class UniqueTerms {
     return askAboutTerms(hosts, "claim", homes, (terms) => ({ ...input, terms }));
   }
 
-  /** Claims terms, and returns for each what the other shards say about it. */
+  /** Stores claims, asks the other claimants, and returns for each term their strongest answer. */
   async claim(
     hosts: IndexHosts,
     spec: IndexSpec,
@@ -235,6 +249,7 @@ export class UniqueTerms {
     await askAboutTerms(hosts, "claim", homes, (terms) => ({ ...input, terms }));
   }
 
+  /** Returns every session that a transaction has staged, and whether it would have a term. */
   #stagedSessions(index: ShardIndex, term: string): StagedSession[] {
     const found: StagedSession[] = [];
     for (const work of this.#transactions.staged()) {

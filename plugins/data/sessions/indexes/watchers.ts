@@ -42,6 +42,7 @@ interface Watch extends Interval {
    * The last position of this host's page, if that was full. A change beyond it needs no notice.
    */
   last: string | undefined;
+  /** True from its notice until its next read, so that it gets only one. */
   isNotified: boolean;
 }
 
@@ -168,6 +169,7 @@ export class Watchers implements Disposable {
     const changed = feed.changed.splice(0);
     const moved = [...feed.moved];
     feed.moved.clear();
+    // Without moves, the answer is only the list of ids.
     return moved.length === 0 ? changed : { changed, moved };
   }
 
@@ -258,6 +260,7 @@ function isBeyondPage({ last, isBackward }: Watch, point: string): boolean {
   return isBackward ? point < last : point > last;
 }
 
+/** Queues a watch's notice, unless it has had one since its last read. */
 function notify(watch: Watch): void {
   if (watch.isNotified) return;
   watch.isNotified = true;

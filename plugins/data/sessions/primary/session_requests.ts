@@ -25,7 +25,6 @@ import type { SessionPrimary } from "./session_runner.ts";
 /** How long the outcome of `replace` is kept for retries, in ms. */
 const receiptMs = 10 * 60_000;
 
-/** The handlers. */
 export const sessionRequests: ShardHandlers<SessionPrimary, SessionRequests> = {
   /** Replaces a session with an image from a backup, or deletes it. Returns true if it existed. */
   async replace(
@@ -37,6 +36,7 @@ export const sessionRequests: ShardHandlers<SessionPrimary, SessionRequests> = {
     const image = given && await migrateForIndexes(primary, given);
     using _lock = await lockKey(primary, key);
     checkServing(primary);
+    // The request's id serves as a client with a single call, so a retry finds its receipt.
     const earlier = term.resultOf(id, 1);
     if (earlier instanceof Uint8Array) return await term.answer(decode(earlier) as boolean);
     const record = term.recordOf(key);
@@ -53,6 +53,7 @@ export const sessionRequests: ShardHandlers<SessionPrimary, SessionRequests> = {
       const expires = time + receiptMs;
       const result = encode(existed);
       const receipt = { client: id, sequence: 1, acknowledged: 0, expires, result };
+      // The restore writes some of the rows that the deletion has just removed.
       const lastWritePerRow = [...new Map(rows.map((it) => [it.key, it])).values()];
       const name = image ? "restore" : "delete";
       const cause = { kind: "operator", name, id, by, erased: eraseHistory ? [key] : [] } as const;
@@ -121,9 +122,12 @@ function restoreSession(
   lastEvent: number | undefined,
   rows: Row[],
 ): void {
+  // `used` is the last event number that the key is known to have used. `floor` is also above those
+  // that a restore may have lost.
   const used = lastEvent ?? eventFloor(term.read);
   const floor = Math.max(restoreEventFloor(type.host.wallTime()), used, eventFloor(term.read));
   addSession(type, image, used, rows, floor);
   const [_key, _stateVersion, _state, _changedAt, _usedAt, _timers, events] = image;
+  // Without events the record has no range, so the shard's floor must keep its numbers rising.
   if (events === undefined) rows.push({ key: eventFloorRow, value: encode(floor), due: 0 });
 }

@@ -112,6 +112,9 @@ export class SessionRunner implements CallRunner {
     return isOrdered && this.calls.mayRunAhead(call);
   }
 
+  /**
+   * True if a call would be answered from a receipt or its idempotency key, without its handler.
+   */
   async hasResult(name: string, call: SessionCall): Promise<boolean> {
     const { type, term } = this.#primary;
     if (orderedMethod(type, name, call) === undefined) return false;

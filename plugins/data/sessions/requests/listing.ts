@@ -4,6 +4,9 @@
  * Keys are hashed to shards, so a listing is a k-way merge. Each round fetches a page from the
  * shards whose buffers run low, and yields the sessions up to the lowest key that every shard has
  * reached.
+ *
+ * Say that shard 0 has been read up to "d" and shard 1 up to "m". Then the sessions up to "d" are
+ * yielded. Those from "e" to "m" stay unread, since shard 0 may still have keys between them.
  */
 import {
   codeOf,
@@ -67,6 +70,7 @@ export async function* listSessions(
   const { after } = query;
   const partition = shards.isPartitioned ? partitionOf(query.prefix) : undefined;
   const asked = shards.shardsOf(partition);
+  // A partition is in one shard, so its first page can be larger. Each page is four times the last.
   const firstLimit = partition === undefined ? firstPageSessions : maxPageSessions / 4;
   const maxBytes = Math.ceil(roundBytes / Math.max(8, asked.length));
   const cursors = asked.map((shard): Cursor => (
@@ -91,7 +95,7 @@ export async function* listSessions(
       return yield* listSessions(latest, { ...query, after: lastKey }, admit);
     }
     unfinished = unfinished.filter((it) => it.after !== undefined);
-    // Every shard has been read up to here.
+    // Every shard has been read up to here. Undefined once all are at their ends.
     const bound = unfinished.map((it) => keyOrder(it.after!)).sort().at(0);
     const ready = cursors.map(({ unread }) => {
       const count = unread.findLastIndex((it) => bound === undefined || it.order <= bound) + 1;
@@ -141,7 +145,6 @@ function addPage(cursor: Cursor, { sessions, next }: Page): void {
   cursor.refillAt = Math.floor(sessions.length / 2);
 }
 
-/** Adds up the totals of all shards. */
 export async function totalOf(shards: TypeShards, of: "sessions" | "bytes"): Promise<number> {
   let total = 0;
   await forEachConcurrently(shards.all, concurrentShards, async (shard) => {

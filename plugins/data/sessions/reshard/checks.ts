@@ -115,6 +115,8 @@ async function checkRoom(
   const ownBytes = bytes * ownShards / to.shards;
   await Promise.all(Array.from(hosts, async (node) => {
     const { freeBytes, reserveBytes = 0 } = await shards.inspect(node);
+    // Beside its share, a host needs its reserve, or room for the logs that the load passes
+    // through.
     const neededBytes = ownBytes + Math.max(reserveBytes, Math.min(2 * ownBytes, transientBytes));
     if (!routes.isDurable || freeBytes === undefined || neededBytes <= freeBytes) return;
     const message = `the new shards of "${shards.type}" do not fit on "${node}": it needs about ` +

@@ -4,6 +4,11 @@
  * A resharding stores a plan, and closes the old and the new shards for it. The node that runs it
  * may crash at any step, so it never opens them itself. Each host opens its shards once the plan
  * has been switched to or cancelled, and cancels a plan whose node has lost its lock.
+ *
+ * A closed shard stores its plan's generation in `restore.resharding`. If that generation is:
+ * - the shard's own layout, it is a new shard whose plan was switched to, and opens at once;
+ * - the running plan, it stays closed;
+ * - neither, the plan may be cancelled, which `#openCancelled` confirms before it opens the shard.
  */
 import {
   type Coordination,
@@ -57,7 +62,7 @@ export class Reopener implements HostedFeature<Primary> {
   review(): void {
     // The new shards of a plan that has become the layout open at once, because a switch is final.
     for (const primary of this.#closedShards) {
-      if (primary.term.restore.resharding === layoutId(primary.term.layout)) open(primary);
+      if (primary.term.restore.resharding === layoutId(primary.term.layout)) openShard(primary);
     }
     if (this.#closedShards.some((it) => !this.#isInPlan(it))) this.#scheduleCheck(0);
     else if (this.#plan !== undefined && this.#timer === undefined) this.#scheduleCheck(checkMs);
@@ -134,12 +139,12 @@ export class Reopener implements HostedFeature<Primary> {
       const { restore, layout } = primary.term;
       const isCancelled = stored.plan?.generation !== plan &&
         layoutId(stored.layout) === layoutId(layout);
-      if (isCancelled && restore.resharding === plan) open(primary);
+      if (isCancelled && restore.resharding === plan) openShard(primary);
     }
   }
 }
 
-function open({ term, repair }: Primary): void {
+function openShard({ term, repair }: Primary): void {
   try {
     term.setRestore({ phase: "open", resharding: undefined });
   } catch {

@@ -1,6 +1,17 @@
 /**
  * A primary's part in a resharding. An old shard goes from `closed`, in which it finishes its
  * running work, to `frozen`, in which its rows are read. A new shard is `loading` until the switch.
+ *
+ * The node that runs the resharding sends these requests in order:
+ *
+ * | to the     | requests                                                          |
+ * |------------|-------------------------------------------------------------------|
+ * | old shards | `checkReshardable`, `closeForPlan`, `drain`, `freeze`, `readRows` |
+ * | new shards | `inherit`, `loadRows`, and after the switch `isRebuilt`           |
+ *
+ * A `plan` is the generation of the new shards. The phase is stored in `term.restore`, which
+ * restores use too. An answer with `waitsFor` means "not yet", and the coordinator asks again.
+ * `lineageInPlan` shows whether a shard has lost its data meanwhile.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { eventFloor, eventFloorRow } from "@mycnet/protocols/sessions";
@@ -42,7 +53,6 @@ export function eventFloorPart(term: Term): TermPart {
   };
 }
 
-/** The handlers. */
 export const shardSteps: ShardHandlers<Primary, ReshardRequests> = {
   checkReshardable(primary) {
     const { type, term, outbox } = primary;
@@ -121,6 +131,7 @@ export const shardSteps: ShardHandlers<Primary, ReshardRequests> = {
 
   lineageInPlan(primary, { plan }) {
     const { term } = primary;
+    // Only a new shard has the plan's layout.
     checkPhase(primary, plan, layoutId(term.layout) === plan ? "loading" : "frozen");
     return term.answer(term.primary.lineage);
   },

@@ -67,6 +67,12 @@ export class LostFields {
     }
   }
 
+  /**
+   * Tests a field that the new state does not have unchanged, and then the fields inside it, unless
+   * it is unused as a whole.
+   * @param before the values at `path` in the stored state. Inside a list there are several.
+   * @param after the same in the state that the new code sees.
+   */
   async #compare(
     conversion: Conversion,
     path: FieldPath,
@@ -88,6 +94,7 @@ export class LostFields {
     }
   }
 
+  /** Returns a field's record. Undefined for a new field once too many are tracked. */
   #fieldAt({ key, stateVersion }: KeyedState, path: FieldPath): ChangedField | undefined {
     const id = JSON.stringify([stateVersion, path]);
     // Half of the room is kept for the top level, so that one large record cannot hide it.
@@ -96,6 +103,7 @@ export class LostFields {
     return this.#fields.getOrInsert(id, { key, stateVersion, path, isUsed: false, sessions: 0 });
   }
 
+  /** True if another value of a field changes the state that the new code sees. */
   async #affectsResult({ stored, seen }: Conversion, path: FieldPath): Promise<boolean> {
     const convert = async (state: Uint8Array): Promise<unknown> =>
       await this.#declaredPart(await upToDateState(this.#type, { ...stored, state }));

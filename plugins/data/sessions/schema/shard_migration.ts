@@ -51,6 +51,8 @@ export const shardMigration: ShardHandlers<SessionPrimary, MigrationRequests> = 
     const { rows, hasMore } = recordsAfter(term.copy, { ...page, after });
     const outcomes = await Promise.all(rows.map(async (row) => {
       const key = sessionOfRow(row.key)!;
+      // `convert` only computes the new state. `store` does that again under the lock, and writes
+      // it.
       if (dryRun) return await convert(primary, key, row.value);
       if (type.isOlder(viewRecord(row.value))) return await store(primary, key);
       // A session that is up to date needs no lock.

@@ -27,6 +27,7 @@ import type { SessionType } from "../handlers/session_type.ts";
 
 /** Checks the input of `insert` or `put`, given its parsed form. @throws `invalid_argument`. */
 export function checkRecord(type: SessionType, draft: Draft, parsed: unknown): Eventual<void> {
+  // It is undefined for a timer, which passes.
   const sent = callOf(draft).unparsedInput;
   if (!hasStrippedFields(sent, parsed)) return;
   checkVariants(type, sent, parsed);
@@ -53,6 +54,7 @@ export function checkUpdateResult(
   if (hasStrippedFields(whole, after)) checkVariants(type, whole, after);
 }
 
+/** @throws if parsing drops a field that only another variant of a union declares. */
 function checkVariants(type: SessionType, whole: unknown, parsed: unknown): void {
   const path = fieldOfOtherVariant(type.definition.session.state, whole, parsed);
   if (path === undefined) return;

@@ -8,6 +8,15 @@
  *
  * Recording costs a commit, so only the timers that may have run during a crash do it: those that
  * were due when this node became the primary, or had failed shortly before.
+ *
+ * After `recordStart`, one of these follows:
+ *
+ * | the run                        | the recorded loss                                  |
+ * |--------------------------------|----------------------------------------------------|
+ * | crashes the process            | stays                                              |
+ * | stores an outcome              | is overwritten by that                             |
+ * | is given up, as for a move     | is taken back by `revokeStart`                     |
+ * | times out, but goes on running | is stored again by `keepStart`, until `eraseAfter` |
  */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import { raceTimeout } from "../../../../core/mod.ts";
@@ -29,7 +38,8 @@ export class TimerLosses {
   readonly #type: SessionType;
   readonly #term: Term;
   /**
-   * The wall-clock time at which this node became the primary. -Infinity if no crash preceded that.
+   * When this node became the primary, by the wall clock. `-Infinity` if no crash preceded that, so
+   * that no timer is suspected for its due time.
    */
   readonly #crashTime: number;
   /** The keys that had a parked timer when they were last due. */
@@ -98,6 +108,7 @@ export class TimerLosses {
   async eraseAfter(key: string, timer: StoredTimer, handler: Promise<unknown>): Promise<void> {
     const { handlers, locks } = this.#term;
     const closed = Promise.withResolvers<unknown>();
+    // Counts as a running handler. `closed` ends the wait if the shard gives such handlers up.
     const work = { readOnly: true, isSynchronous: false, recentMs: 0 };
     using _running = handlers.track(work, closed.resolve);
     const ended = Promise.race([handler.catch(() => {}), closed.promise]);

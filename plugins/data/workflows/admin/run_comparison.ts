@@ -42,6 +42,7 @@ interface Effect {
  * The comparison of one workflow. A restore calls `add` for each row, then `compare`, then `mark`.
  */
 export class CommitComparison implements RestoreComparison {
+  /** The workflow's number of shards in the backup, once `add` has seen a row `meta`. */
   shards: number | undefined;
   /** The backup's unfinished runs, by number. `compare` removes those that are safe to restore. */
   readonly #runs = new Map<number, Pick<RunRecord, "id" | "seed">>();
@@ -94,6 +95,9 @@ export class CommitComparison implements RestoreComparison {
     }
   }
 
+  /**
+   * Returns a row of the backup as it is to be restored: with `mayRepeat` for a run that is unsafe.
+   */
   mark(image: SessionImage): SessionImage {
     const [key, stateVersion, state, ...rest] = image;
     const run = runOf(key, state);

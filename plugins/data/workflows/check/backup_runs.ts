@@ -66,6 +66,7 @@ class Pass {
    */
   readonly #current = new Map<string, BackupRun>();
   #pendingBytes = 0;
+  /** The number of unfinished runs that this pass has seen, including those that it has skipped. */
   #position = 0;
 
   /** @param from the number of unfinished runs that earlier passes have taken. */
@@ -89,6 +90,7 @@ class Pass {
     }
     const run = this.#takePending(`${shard}/${number}`);
     run?.steps.push(stepOf(row));
+    // The steps of a finished run, or of one for another pass, are ignored.
     if (run === undefined) this.#current.delete(shard);
     else this.#current.set(shard, run);
     return previous && sorted(previous);

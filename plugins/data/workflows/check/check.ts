@@ -75,6 +75,7 @@ function versionsOf(code: readonly WorkflowCode[]): Map<string, Versions> {
   return workflows;
 }
 
+/** Returns what the new code would do to a run, or undefined if the run would simply go on. */
 async function checkRun(
   { workflow: name, record, steps, takenAt }: BackupRun,
   versions: Versions,
@@ -84,6 +85,7 @@ async function checkRun(
   const number = hasBegun(record, steps) ? record.version : versionFrom(versions, record.version);
   const version = versions.get(number ?? record.version);
   if (version === undefined) return blockedVerdict(`the code has no version ${record.version}`);
+  // A string is the reason why the input cannot be read.
   const input = readInput(version.definition, record);
   if (typeof input === "string") return blockedVerdict(input);
   const parsed = { ...record, ...inputOf(input) };

@@ -129,6 +129,7 @@ export function newBatchLimit(): BatchLimit<RunBatch> {
       `with ${batchLimits.bytes} bytes`;
     throw new CallError("too_large", message, { remedy: "Send them in several steps." });
   };
+  // At the limit, `tryAdd` returns false and `add` throws. Neither counts the batch then.
   return { tryAdd, add };
 }
 

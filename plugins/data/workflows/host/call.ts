@@ -5,6 +5,11 @@
  * During a deploy, a request may need a version or a signal that this node lacks. The shard then
  * moves to a newer host while the caller retries. If the value cannot wait for that, it is stored
  * _unparsed_, and parsed once the code is there (../state/sent_values.ts).
+ *
+ * The policy is asked in three ways, besides the server's own check of the call:
+ * - `authorizeHost`: the caller must be allowed to host the workflow.
+ * - `authorizeMethod`: it needs the further rights that a method declares.
+ * - `authorizeCall` and `authorizeMessage`: a confined caller must be allowed that method and run.
  */
 import { callDetailsOf, type NamedCall, questionsOf } from "@mycnet/protocols/policy";
 import {
@@ -147,7 +152,6 @@ export function authorizeMessage(sender: Sender, { id: key, start, signal }: Run
   if (signal !== undefined) authorizeCall(sender, { method: "signal", key });
 }
 
-/** Returns the sender of a request. */
 export function senderOf({ policy, runs, context: { caller } }: Call): Sender {
   return { policy, caller, workflow: runs.workflow.name };
 }

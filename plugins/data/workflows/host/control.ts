@@ -102,7 +102,7 @@ function checkHasNoParent(call: Call, run: RunRecord): void {
   throw new CallError("conflict", message, { remedy: "Retry that run instead." });
 }
 
-/** @throws `conflict` for a run whose body keeps killing its host. */
+/** @throws `conflict` for a run that has lost a step, or whose body keeps killing its host. */
 function checkReplayable(call: Call, run: RunRecord): void {
   checkHasAllSteps(call, run);
   if (run.state !== "stuck" || !isSetAside(run)) return;

@@ -68,6 +68,7 @@ export class JobOutcomes implements JobWatch {
     // Each side's history is an id that a restore changes.
     const history = `${shard.history} ${page.history}`;
     const known = this.#queues.get(queue)!;
+    // The first answer only tells the histories of the epoch. A later change means a restore.
     if (known.history === undefined) this.#save(queue, { ...known, history });
     else if (known.history !== history) this.#startEpoch(queue, history);
     for (const [_position, outcome] of page.outcomes) this.#deliver(queue, outcome);

@@ -29,7 +29,16 @@ const freshProgress: Progress = {
   error: undefined,
 };
 
-/** Resets the steps that are to run again, and returns the changes to the run itself. */
+/**
+ * Resets the steps that are to run again, and returns the changes to the run itself.
+ *
+ * | the run is                | what runs again                                     |
+ * |---------------------------|-----------------------------------------------------|
+ * | stuck at a step or undo   | only that                                           |
+ * | blocked                   | the unhandled failures, except for waits            |
+ * | ended with an open undo   | the rest of the rollback                            |
+ * | anything else             | the unhandled failures, and the undone steps        |
+ */
 export function prepareRetry(store: RunStore, run: RunRecord): Partial<RunRecord> {
   const steps = [...store.steps(run)];
   const outcomeCount = countOutcomes(steps);

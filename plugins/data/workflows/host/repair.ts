@@ -8,6 +8,12 @@
  *
  * Temporary `repair/<number>` rows mark the numbers of the surviving runs and signals, so that
  * orphaned rows can be found without keeping those numbers in memory.
+ *
+ * The methods are generators that yield between small pieces of work. In order, `run`:
+ * 1. deletes the index rows that match no run, and reports the lost runs;
+ * 2. repairs, lists and counts each surviving run;
+ * 3. repairs the signals that wait for a run to start;
+ * 4. deletes the orphaned rows, and rebuilds the index of replies.
  */
 import { checkFormat } from "../../../shared/storage/formats.ts";
 import type { DamagedShard } from "../../shards/engines/engine.ts";
@@ -148,6 +154,7 @@ class RunRepair {
     const mayHaveLostLastStep = this.#shard.hasUnnamedLosses && !isFinished(run);
     let isDamaged = this.#hasLost(prefix) || mayHaveLostLastStep;
     let outcomes = 0;
+    // The ending names the steps that failed the run, so those must exist too.
     let last = Math.max(-1, ...run.ending?.steps ?? []);
     for (const key of this.#keys(prefix)) {
       const step = this.#table.get<StepRecord>(prefix + key)!;
@@ -214,8 +221,8 @@ class RunRepair {
     const meta = this.#meta;
     const numbers = [run.number, ...(run.inbox ?? []).map((it) => it.row)];
     for (const number of numbers) this.#table.set(`repair/${number}`, true);
-    const position = parseInt(run.entry!.slice(-positionLength), 36);
-    meta.number = Math.max(meta.number, position, ...numbers);
+    const entryNumber = parseInt(run.entry!.slice(-positionLength), 36);
+    meta.number = Math.max(meta.number, entryNumber, ...numbers);
     meta.counts[run.state]++;
     if (run.state === "blocked") meta.blockedAt = Math.max(meta.blockedAt, run.changedAt);
     if (!isFinished(run)) meta.versions[run.version] = (meta.versions[run.version] ?? 0) + 1;

@@ -9,6 +9,8 @@
  *
  * Each part is a digest. Release 9 writes no entry of the third kind, and passes over them. The
  * entries of an older key move to a row of their own, which is kept for another day.
+ *
+ * That row is a `Reply` without a reply: it is used only for its expiry.
  */
 import { CallError } from "../../../../core/mod.ts";
 import {

@@ -51,6 +51,7 @@ export function sendSignal<T>(
 
   // A retry gets the same ticket, which only the signal's sender can know.
   const ticket = hashOf(id, run.startedAt, name, idempotencyKey ?? [client, sequence]);
+  // A repeated signal is recognized by its idempotency key, or by its open reply.
   const key = signalKeyOf(call, name, value);
   if (key !== undefined && hasSignalKey(call, run, key)) return answer(ticket);
   if (wantsReply && store.replies.get(ticket) !== undefined) return answer(ticket);

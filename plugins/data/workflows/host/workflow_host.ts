@@ -45,6 +45,7 @@ export class WorkflowHost {
     };
     workflow.add(version, options);
     const stop = async (): Promise<void> => {
+      // The shards stay until the last version is removed.
       if (workflow.versions.size > 1) return workflow.remove(version);
       this.#workflows.delete(name);
       const unfinished = Object.values(workflow.sum("versions")).reduce((sum, it) => sum + it, 0);
@@ -73,8 +74,8 @@ export class WorkflowHost {
   }
 
   /**
-   * Returns a list of those of the steps running now that have not ended. A node that quiesces
-   * still starts later steps, since no other node could run them.
+   * Returns a function that counts how many of the steps that run now have not ended. Later steps
+   * are left out: a node that quiesces still starts them, since no other node could run them.
    */
   watchSteps(): WorkList {
     const { attempts } = this.#dependencies.parts;
@@ -106,6 +107,7 @@ export class WorkflowHost {
   health(): HealthReport {
     const problem = this.#workflows.values().map((it) => it.problem).find(Boolean);
     const fault = this.#workflows.values().map((it) => it.fault).find(Boolean);
+    // A `fault` lies in this node's code, so a restart with other code ends it.
     if (problem === undefined && fault !== undefined) {
       return { status: "degraded", reason: fault, endsWithRestart: true };
     }

@@ -85,8 +85,8 @@ export class Connection {
   }
 
   /**
-   * True if the cluster's format allows storing a value unparsed. @param hosted a workflow of this
-   * node.
+   * True if the cluster's format allows storing a value unparsed.
+   * @param hosted any workflow of this node, whose routes tell the format.
    */
   storesUnparsed(hosted: string): boolean {
     const [log] = this.#providers.logs;
@@ -155,6 +155,8 @@ export class Connection {
     const page = shardPages.flat().sort(([a], [b]) => a < b ? -1 : 1).slice(0, query.limit);
     const selected = page.filter(([position]) => {
       if (bounds === undefined) return true;
+      // A position ends with a number from its shard's counter, which is the shard modulo their
+      // count.
       const number = numberAt(position);
       const shard = number % bounds.length;
       return number <= bounds[shard];

@@ -26,6 +26,7 @@ export async function runAttempt(owner: TaskOwner, task: Task): Promise<void> {
   const { shard, store, workflow: { parts } } = owner;
   // An earlier primary has started an attempt, and has not stored its end.
   if (task.progress.node !== undefined) return recordInterruption(owner, task);
+  // After a restore, a transaction that could take effect twice, or be undone twice, becomes stuck.
   const isStuckAfterRestore = holdAfterRestore(owner, task);
   if (isStuckAfterRestore) return;
   const isolation = isolationOfAttempt(task, task.progress.attempts + 1);
@@ -106,6 +107,7 @@ export function traced<T extends AttemptEnd | undefined>(
 ): Promise<T> {
   const { workflow: { name, parts: { tracing } }, record } = owner;
   const { step, progress } = task;
+  // A simulation may set `probe`, to answer in place of the step.
   const work = (): Promise<T> => probe?.perform(owner, task, perform) ?? perform();
   const trace = record.trace === undefined ? undefined : parseTraceparent(record.trace);
   if (tracing.idle(trace)) return work();

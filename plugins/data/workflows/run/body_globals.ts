@@ -32,8 +32,12 @@ export type Combine = (members: unknown[]) => Promise<unknown>;
 type Method = (this: unknown, ...args: unknown[]) => unknown;
 type BodyMethod = (globals: BodyGlobals, original: Method, args: unknown[]) => unknown;
 
-/** The bodies that are in a turn. While there is none, a wrapper does nothing but test this. */
+/**
+ * The bodies that are in a turn. A body is identified by its `BodyRejections`, which its async
+ * context holds. While there is none, a wrapper does nothing but test this.
+ */
 const inTurn = new ChurnMap<BodyRejections, BodyGlobals>();
+/** The functions that this file has installed, so that none is wrapped twice. */
 const wrappers = new WeakSet<object>();
 
 const temporalViews: Record<string, (now: Temporal.ZonedDateTime) => unknown> = {
@@ -122,6 +126,10 @@ function wrapDate(): void {
   replaceInBodies(globalThis, "Date", recorded);
 }
 
+/**
+ * Makes a property read as `inBody` in a body. Others may still assign it, which changes what the
+ * rest of the program reads.
+ */
 function replaceInBodies(target: object, key: string, inBody: unknown): void {
   let usual: unknown = Reflect.get(target, key);
   const get = (): unknown => currentGlobals() === undefined ? usual : inBody;

@@ -38,7 +38,9 @@ export class BodyPromise<T> implements Promise<T> {
    * True for the end of a chain, such as the `then` of an `await`. It is wanted for its callback.
    */
   #isChainEnd = false;
+  /** The number of its consumers that are wanted themselves. */
   #wantedConsumers = 0;
+  /** True for a combinator that has settled. It is never wanted again. */
   #isDecided = false;
   /** If this promise has lost a race: the number of steps that the body had reached then. */
   #lostAt: number | undefined;
@@ -129,7 +131,7 @@ export class BodyPromise<T> implements Promise<T> {
     if (!wantsValue || !this.#followsWait) return;
     // A newer wait for the same signal may have displaced a wanted one. A new consumer brings it
     // back.
-    for (const it of this.#lineage()) {
+    for (const it of this.#withAllSources()) {
       if (it instanceof BodyPromise && it.#isWanted) it.#onWantedChange?.(true);
     }
   }
@@ -168,7 +170,7 @@ export class BodyPromise<T> implements Promise<T> {
 
   /** Marks this promise and all its sources as losers of a race. */
   #markAsLoser(reached: number): void {
-    for (const it of this.#lineage()) {
+    for (const it of this.#withAllSources()) {
       if (it instanceof BodyPromise) {
         it.#lostAt = reached;
         if (it.#isStep) this.#branches.loseStep(it.#native);
@@ -177,7 +179,7 @@ export class BodyPromise<T> implements Promise<T> {
   }
 
   /** Returns this promise, its sources, theirs, and so on. */
-  #lineage(): Set<unknown> {
+  #withAllSources(): Set<unknown> {
     const found = new Set<unknown>([this]);
     for (const it of found) {
       if (it instanceof BodyPromise) it.#sources.forEach((source) => found.add(source));

@@ -88,8 +88,8 @@ export class Branches {
   }
 
   /**
-   * Notes a branch in a race that has ended. @param reached the number of reached steps at that
-   * end.
+   * Notes a branch in a race that has ended.
+   * @param reached the number of reached steps at that end.
    */
   loseBranch(promise: Promise<unknown>, reached: number): void {
     const loser = { reached, isPending: true };

@@ -111,6 +111,7 @@ export function anyValue(): unknown {
     get(_target, key): unknown {
       uses++;
       if (uses > maxPlaceholderUses) throw new RangeError("a placeholder was used too often");
+      // Otherwise `await` would take the value for a promise, and never end.
       if (key === "then") return undefined;
       if (key === Symbol.toPrimitive || key === "toJSON") return () => 1;
       if (key === Symbol.iterator) return () => [value].values();

@@ -6,6 +6,8 @@
  * that looks like a _bug_ blocks the run instead, until a deploy fixes it, unless the workflow sets
  * `blockOnBugs: false`. Bugs are the errors that the language throws, broken rules of `run`, an
  * invalid result, and a failure that nothing has awaited.
+ *
+ * `isBug` covers only the errors that the language throws. A _mistake_ is any of those four kinds.
  */
 import {
   codeOf,
@@ -210,6 +212,8 @@ export function reportAbandoned(
 function hasFailed(step: StepRecord): boolean {
   if (!hasEffects(step)) return false;
   if (step.error !== undefined) return codeOf(restoredError(step.error)) !== "cancelled";
+  // A job or child that its target has accepted (`sent`) is running, despite earlier failed
+  // requests.
   return step.endedAt === undefined && step.sent === undefined && step.failures !== undefined;
 }
 

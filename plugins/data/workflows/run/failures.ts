@@ -69,6 +69,7 @@ const undoAttempts = 10;
 const defaultBackoffMs = 1000;
 /** How often a transaction that has no attempts left asks whether its last one has committed. */
 const commitChecks = 10;
+/** The number of a task's latest failures that its timeline keeps. */
 const maxFailures = 5;
 const maxReasonLength = 500;
 
@@ -125,7 +126,7 @@ export function recordInterruption(owner: TaskOwner, task: Task): void {
   );
 }
 
-/** Adds a failed attempt to the timeline and the log. */
+/** Adds a failed attempt to the timeline and the log. `recordFailure` also decides what follows. */
 export function noteFailure(
   { workflow, store, record }: TaskOwner,
   task: Task,
@@ -141,13 +142,19 @@ export function noteFailure(
   logProblem(workflow, record, "warn", "An attempt of a step failed", fields);
 }
 
+/**
+ * Clears the marks of a running attempt, so that no later primary takes it for an interrupted one.
+ */
 function endAttempt(progress: Progress): void {
   progress.node = undefined;
   progress.isWaiting = undefined;
   progress.isLost = undefined;
 }
 
-/** Returns how long a task waits if its attempt does not count, as after a `RetryLaterError`. */
+/**
+ * Returns how long a task waits if its attempt does not count, as after a `RetryLaterError`.
+ * Returns undefined if it counts.
+ */
 function postponementMs(
   { workflow, record, store }: TaskOwner,
   task: Task,

@@ -59,6 +59,7 @@ export async function sendToQueue(owner: TaskOwner, task: Task): Promise<undefin
   // timeout.
   if (feed.problem !== undefined) throw new MycnetError("unavailable", feed.problem);
   const tag = encode([record.id, step.index, step.retries ?? 0]);
+  // `stop` asks the queue to cancel the job. With `aborts`, it also aborts a running attempt.
   const stop = isCancelled(record, task)
     ? { aborts: isAborted(record, task), needsCertainty: needsCertainty(record, task) }
     : undefined;
@@ -94,6 +95,7 @@ export function replyOfJob(queue: string, outcome: JobOutcome, now: number): Ste
   const at = Math.min(outcome.at, now);
   if (state === "completed") return { value: result, at };
   const job = `the job ${JSON.stringify(id)} of "${queue}"`;
+  // An outcome without a state is that of a job that the queue no longer has.
   if (state === undefined) {
     const error = new MycnetError("not_found", `${job} is gone, and its outcome with it`);
     return { error: storedError(error), isUncertain: true, at };

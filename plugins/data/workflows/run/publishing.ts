@@ -29,6 +29,8 @@ export function publish(owner: TaskOwner, replay: Replay): void {
   for (const { turn, events } of turns) {
     store.atomically(() => {
       store.addEvents(record, events);
+      // A replay skips the events up to `publishedTurn`, except those of `redoneTurns`, which a
+      // retry runs again.
       record.publishedTurn = Math.max(turn, record.publishedTurn ?? turn);
       record.redoneTurns = record.redoneTurns?.filter((it) => it !== turn);
       store.save(record);
@@ -101,6 +103,7 @@ export class StepEvents {
     store.save(record);
   }
 
+  /** Publishes the `attempt` event, and notes in the run that this step has emitted. */
   #begin(): void {
     const { store, record } = this.#owner;
     const { step: { name, index }, progress: { attempts } } = this.#task;

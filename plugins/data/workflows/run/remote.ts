@@ -8,6 +8,9 @@
  * A restore may make the target forget that. So the step records the target's _epoch_, which
  * changes with each restore, and is _watched_ only while that is current. Otherwise it sends its
  * request again.
+ *
+ * So `step.sent` goes from undefined to `"start"`, and perhaps to `"cancel"`. The end of a request
+ * is not the step's outcome: that arrives later, as `step.reply`.
  */
 import { crc32 } from "node:zlib";
 import { decode } from "@mycnet/protocols/codec";
@@ -36,6 +39,7 @@ const timeout = 10_000;
 export async function sendRemoteRequest(owner: TaskOwner, task: Task): Promise<void> {
   const { store, record } = owner;
   const { spec: { kind, target, options, input }, step } = task;
+  // After a restore, a child that could be started twice makes its step stuck instead.
   const isStuckAfterRestore = holdAfterRestore(owner, task);
   if (isStuckAfterRestore) return;
   const stopping = new AbortController();
@@ -55,6 +59,7 @@ export async function sendRemoteRequest(owner: TaskOwner, task: Task): Promise<v
   if (signal.aborted) return;
   const send = kind === "job" ? sendToQueue : sendToChild;
   const toFailure = (error: unknown): AttemptEnd => {
+    // Only a start that was never accepted can be refused for good. Other requests are repeated.
     const isRefused = step.sent === undefined && hasTrait(error, "badRequest");
     return { kind: isRefused ? "fatal" : "failed", error };
   };
@@ -105,6 +110,7 @@ async function sendToChild(
       await connection.request(step.target!, "cancel", false, { signal, timeout });
     } catch (error) {
       if (codeOf(error) !== "not_found") throw error;
+      // The child is gone, so whether it has taken effect is unknown.
       return { kind: "unrecorded", error };
     }
   }

@@ -40,6 +40,7 @@ export class RenameGuard {
   review(): Promise<void> | undefined {
     const replay = this.#replay;
     if (!this.#hasStepsAtRisk) return undefined;
+    // The body waits at a new place, so it has gone past the stored steps that it has not reached.
     const hasPassedStoredSteps = !replay.isCatchingUp && replay.end === undefined;
     if (hasPassedStoredSteps) this.#markSkipped();
 

@@ -81,6 +81,7 @@ export class RunningAttempt {
     task.abort = abort;
     task.interrupt = () => this.#interrupt();
     const { gate } = this.#owner.workflow.parts;
+    // The gate holds new attempts back while a plugin restarts.
     if (gate.isHolding) await gate.opened({ signal: this.signal });
     using _timer = this.#startTimer();
     const returned = gate.run(() =>
@@ -88,6 +89,7 @@ export class RunningAttempt {
         ? runStep(task, context)
         : runTransaction(this.#owner, task, context)
     );
+    // Whichever comes first, this or `#abort`, decides the end.
     returned.then((end) => {
       this.#ended.resolve(this.#isInterrupted ? asAborted(task, end) : end);
     }, abort);
@@ -141,7 +143,9 @@ async function runStep(task: Task, context: StepContext): Promise<AttemptEnd> {
   return completion(task, value);
 }
 
-/** Returns the end of an attempt that has taken effect. */
+/**
+ * Returns the end of an attempt that has taken effect: `unrecorded` if its result cannot be stored.
+ */
 export function completion(task: Task, value: unknown): AttemptEnd {
   try {
     return { kind: "completed", value: encodeResult(task, value) };

@@ -5,6 +5,9 @@
  * such a step in a rollback. It joins what the body says about the step (`StepSpec`) with what is
  * stored (`StepRecord`). The other interfaces are the views that a task has of its run, shard and
  * node.
+ *
+ * A task's `abort` gives up its attempt at once. Its `interrupt` only asks the attempt to stop, and
+ * the outcome still counts.
  */
 import type {
   AbortOptions,
@@ -78,6 +81,7 @@ export interface Task {
 /** The outcomes of one queue's jobs, as a run sees them. See host/job_feed.ts. */
 export interface QueueFeed {
   readonly problem: string | undefined;
+  /** True if a job may have ended before a time without the shard knowing yet. */
   needsCatchUp(time: number): boolean;
   catchUp(): Promise<void>;
   giveUp(reason: string): void;

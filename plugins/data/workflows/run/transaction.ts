@@ -28,6 +28,7 @@ import { type AttemptEnd, attemptsOf, failureOf } from "./failures.ts";
 import { encodeResult, type Task, type TaskOwner } from "./task.ts";
 
 const polls = { initial: 20, cap: 1000, least: 0.5 };
+/** How often `untilApplied` asks before it gives up. */
 const maxPolls = 40;
 
 /**
@@ -48,7 +49,9 @@ interface AttemptState {
   rowError?: unknown;
 }
 
-/** Answers a call in a transaction: it returns the row, or replaces it. */
+/**
+ * Answers a step's call to its commit row: without `row` it reads it, and otherwise replaces it.
+ */
 export function answerCommit(
   tokens: ReadonlySet<string>,
   request: { readonly token?: string; readonly row?: unknown } | null,
@@ -115,13 +118,15 @@ export async function runTransaction(
   }
 }
 
+/** Classifies a failed attempt. Only a possible commit makes its outcome `unknown`. */
 function failureOfTransaction(thrown: unknown, state: AttemptState): AttemptEnd {
   const { earlierAttempts, isEncodingResult, rowError } = state;
+  // The transaction wraps the error of the unawaited write. The original says more.
   const wrapsRowError = rowError !== undefined && partsOf(thrown, "cause").cause === rowError;
   const error = wrapsRowError ? rowError : thrown;
   const mayHaveCommitted = earlierAttempts !== "uncommitted" || isCommitUnknown(codeOf(error));
   if (mayHaveCommitted) return { kind: "unknown", error };
-  // Another attempt's result could not be stored either.
+  // The result cannot be encoded, and that of another attempt would fail in the same way.
   if (isEncodingResult) return { kind: "fatal", error };
   // The transaction has not committed, whatever has become of a call in it.
   const { kind } = failureOf(error);

@@ -8,6 +8,13 @@
  *
  * The fields are checked again at each read, because a rollback or `continueAsNew` may have changed
  * the run's code.
+ *
+ * | function        | returns a value                                                     |
+ * |-----------------|---------------------------------------------------------------------|
+ * | `parsedValue`   | parsed                                                              |
+ * | `unparsedValue` | as it was sent                                                      |
+ * | `waitingValue`  | as it was sent if parsing would lose a field, and else undefined    |
+ * | `acceptedValue` | as `waitingValue`, or else parsed. An invalid one throws either way |
  */
 import { decode } from "@mycnet/protocols/codec";
 import { textOf, type WorkflowDefinition } from "../../../../core/mod.ts";

@@ -1,4 +1,10 @@
-/** Converts users' values and errors to their stored form, and back. */
+/**
+ * Converts users' values and errors to their stored form, and back. It also checks run ids, finds
+ * the schemas of signals, and derives the idempotency keys of steps.
+ *
+ * A parameter `what` names the value in an error. It is a function, so that the text is built only
+ * then.
+ */
 import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -104,7 +110,10 @@ export function encodePublished(
   throw new CallError("too_large", `${what} has ${bytes.length} bytes; the limit is ${limit}`);
 }
 
-/** Returns the stored form of an error: its name, message, first causes, and small plain fields. */
+/**
+ * Returns the stored form of an error: its name, message, first causes, and small plain fields.
+ * @param causes how many levels of `cause` to keep.
+ */
 export function storedError(error: unknown, causes = 2): StoredError {
   const { name, message, cause } = partsOf(error, "name", "message", "cause");
   const fields: Record<string, unknown> = {};

@@ -8,6 +8,11 @@
  * A unique constraint may also refuse a valid row because of a stale one: that of a key that is set
  * aside, or one from an earlier listing, which is a pass over all sessions. Such rows are
  * displaced, that is, deleted to let the new row in.
+ *
+ * A row that is refused alone gets these chances, in order:
+ * 1. If it is a retry, it displaces the stale rows of other refused keys (`#displaceRefused`).
+ * 2. It is set aside.
+ * 3. If no more keys can be, it displaces the rows of earlier listings (`#displaceUnlisted`).
  */
 import { codeOf, type FollowContext, type SessionChange } from "../../../../../core/mod.ts";
 import type { Connection } from "../../../shared/postgres/connections.ts";
@@ -22,7 +27,9 @@ const conflictCodes = ["23505", "23P01"];
 
 /** The writes of one transaction. */
 export class RowWriter {
-  /** True once the table is known to have a row. */
+  /**
+   * True if the last write has left a row in the table. False only means that this is not known.
+   */
   hasStored = false;
   readonly #connection: Connection;
   readonly #table: string;

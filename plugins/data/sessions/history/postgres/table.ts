@@ -83,6 +83,7 @@ export class MirrorTable {
   /** The quoted names of the table, and of `mycnet_mirrors` beside it. */
   readonly #table: string;
   readonly #mirrors: string;
+  /** True if the last transaction has committed, so that both tables need no check. */
   #isCreated = false;
 
   constructor(host: Host, pool: Pool, { table, type, takeOverFrom }: MirrorTarget) {
@@ -103,6 +104,7 @@ export class MirrorTable {
       const { positions, counts } = progress;
       const earlier = context.handled().counts;
       for (const [shard, { length }] of Map.groupBy(changes, (it) => it.shard)) {
+        // The count is set, not raised, so that a repeated batch counts once.
         counts[shard] = earlier[shard] + length;
       }
       const refused = new Set(progress.refused);
@@ -224,6 +226,7 @@ export class MirrorTable {
         [this.#name, this.#table],
       ),
     );
+    // The row of progress was deleted. A row that `#create` has just added holds `null`.
     if (text === undefined) return "lacksChanges";
     const stored: Progress | null = JSON.parse(text);
     if (stored !== null) this.#checkOwner(stored, cluster, epoch);
@@ -235,6 +238,7 @@ export class MirrorTable {
       ? { ...stored, cluster, epoch }
       : { ...empty, type: this.#type, cluster, epoch, listing, file };
     const wasTruncated = progress.file !== file;
+    // `firstRow` is "1" if the table has any row.
     const wereRowsDeleted = progress.hasRows && firstRow !== "1";
     return wasTruncated || wereRowsDeleted || isBehind(progress, context)
       ? "lacksChanges"
