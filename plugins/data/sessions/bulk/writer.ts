@@ -95,7 +95,7 @@ function problemOf({ key, state }: SessionWrite): string | undefined {
   if (state !== undefined && state.length > sessionLimits.stateBytes) {
     return `the state has ${state.length} bytes; the limit is ${sessionLimits.stateBytes}`;
   }
-  // A key that would be stored under another, as one with a byte order mark, is refused too.
+  // A long key that starts with a byte order mark would be stored without it, and is refused too.
   return keyProblem(key) ?? (storedKeyOf(key) === key ? undefined : markedKeyError().message);
 }
 

@@ -395,7 +395,9 @@ export class Calls {
     return result;
   }
 
-  /** Like `#deleteIfExpired`, for a record that may be on disk. It releases the lock if it throws. */
+  /**
+   * Like `#deleteIfExpired`, for a record that may be on disk. It releases the lock if it throws.
+   */
   async #deleteIfExpiredOnDisk(key: string): Promise<void> {
     try {
       await this.#term.prefetch(key);

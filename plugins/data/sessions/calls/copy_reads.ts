@@ -94,7 +94,7 @@ export async function readCopy(
 
 /**
  * Returns undefined if the primary has to answer, and `{ record: undefined }` for an absent key.
- * @param id `reader.id` from before any wait, by which the reader notices that it has changed.
+ * @param id `reader.id` from before any wait, which changes if the copy's rows are deleted.
  */
 function findRecord(
   type: SessionType,

@@ -191,7 +191,7 @@ export interface RunRecord {
   hasLostSteps?: true | undefined;
   /** True once it has rows for its status or events. */
   hasEvents?: true | undefined;
-  /** The last turn of its body whose events are stored. See run/effects.ts. */
+  /** The last turn of its body whose events are stored. See run/effect_calls.ts. */
   publishedTurn?: number | undefined;
   /** The earlier turns that have new events, because a retry runs their steps again. */
   redoneTurns?: number[] | undefined;
