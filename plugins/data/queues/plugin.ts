@@ -1,4 +1,9 @@
-/** The `mycnet.queues` plugin: durable job queues, stored in shards. README.md lists its folders. */
+/**
+ * The `mycnet.queues` plugin: durable job queues, stored in shards. README.md lists its folders.
+ *
+ * This file sets up what any node needs to add jobs. The rest is in server.ts, which a client node
+ * loads only when it needs it, so `server.current` may be undefined.
+ */
 import {
   checkQueue,
   definePlugin,
@@ -65,6 +70,7 @@ const plugin: Plugin<Queues> = definePlugin({
       serverModule,
       (it) => it.startServer(scope, connection, published, draining.signal),
     );
+    // The workers go first, since their jobs may still add others. Then the adds in flight finish.
     const drain = async (limitMs: number): Promise<void> => {
       draining.abort();
       const untilMs = host.now() + limitMs;
@@ -79,6 +85,7 @@ const plugin: Plugin<Queues> = definePlugin({
     });
     contribute(reloadGuards, { uses: [shards] });
     const gates = new ReloadGates(host, "background");
+    // From the first use on, a reload guard protects this plugin.
     const noteUse = guardOnceUsed(scope, "queues");
     return {
       queue(definition) {
@@ -106,8 +113,8 @@ function startWorker(
   options: WorkOptions,
 ): ReturnType<Queues["work"]> {
   const { name } = definition;
-  const observed: typeof handler = (...args) => gate.run(() => handler(...args));
-  const worker = server.register((it) => it.work(definition, observed, options, gate));
+  const gatedHandler: typeof handler = (...args) => gate.run(() => handler(...args));
+  const worker = server.register((it) => it.work(definition, gatedHandler, options, gate));
   // A job counts until the queue has its outcome. During a reload, only running handlers count.
   const isBusy = () => gate.isHolding ? gate.isRunning : server.current?.hasRunningJobs(name);
   return guardOwner(

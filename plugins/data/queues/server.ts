@@ -1,4 +1,9 @@
-/** The part of the `mycnet.queues` plugin that stores and runs jobs, and serves operators. */
+/**
+ * The part of the `mycnet.queues` plugin that stores and runs jobs, and serves operators.
+ *
+ * It wires two independent halves. `QueueHost` stores the queues, on full nodes only. Each `Worker`
+ * runs jobs, on any node, and reaches its queue through the `Connection` as a client does.
+ */
 import {
   adminRoutes,
   defaultTimeoutMs,
@@ -76,6 +81,8 @@ export function startServer(
   contribute(holders, {
     holdings: () => [],
     isBusy: () => hosting.attempts.hasAny(),
+    // While the node quiesces, its workers are held back (see `mustWait`). The returned function
+    // lists the jobs that they still run.
     quiesce(signal) {
       quiescing.begin(Array.from(workers, (it) => it.queue), signal);
       for (const worker of workers) worker.reconsider();
@@ -109,6 +116,7 @@ export function startServer(
         isShortOfMemory() || gate.isHolding || quiescing.holdsBack(definition.name);
       const dependencies = { connection, suspects, starts, generation, mustWait };
       const worker = new Worker(dependencies, definition, handler, options);
+      // A worker that is created during the node's drain takes no job.
       if (draining.aborted) void worker.drain(0);
       else workers.add(worker);
       const stop = async (): Promise<void> => {

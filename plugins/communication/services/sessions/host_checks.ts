@@ -1,11 +1,11 @@
 /**
  * Checks whether a host has the code that a session call needs.
  *
- * During a rolling deploy or a rollback, a host may run another version of the type than the caller.
- * It could then drop fields of the input, lack the method, or skip the type's `authorize` function.
- * These functions compare a call with the host's _offer_, its entry in the service directory. A
- * host's `refusal` is set if the access policy does not let it host the type. The _owner_ is the
- * primary of the key's shard.
+ * During a rolling deploy or a rollback, a host may run another version of the type than the
+ * caller. It could then drop fields of the input, lack the method, or skip the type's `authorize`
+ * function. These functions compare a call with the host's _offer_, its entry in the service
+ * directory. A host's `refusal` is set if the access policy does not let it host the type. The
+ * _owner_ is the primary of the key's shard.
  */
 import { messageTypes } from "@mycnet/protocols/frame";
 import {
@@ -102,7 +102,10 @@ export function olderMethodCanAnswer(
   return canStore(older, schemas, input, !hasNewerHost);
 }
 
-/** True if a host that lacks the method may have been rolled back, or is not in the directory yet. */
+/**
+ * Judges a host that has answered "no such method". True if it may have been rolled back, since its
+ * offer lists the method, or if it is not in the directory yet. The call is then retried.
+ */
 export function mayBeOlderThanListed({ target }: CallPlan, host: KnownHost): boolean {
   const hasOlderVersions = target.session!.version > 1;
   if (!hasOlderVersions) return false;

@@ -6,8 +6,8 @@
  * whether or not it may have run, and without a retry budget or a circuit breaker. It moves as soon
  * as the shard has another owner, even if the old one has not answered.
  *
- * `review` makes every routing decision. It runs when the call's turn comes, when the routes change,
- * and after each wait (call_waits.ts). These cases depart from one attempt on the owner:
+ * `review` makes every routing decision. It runs when the call's turn comes, when the routes
+ * change, and after each wait (call_waits.ts). These cases depart from one attempt on the owner:
  *
  * - A node's changes to one key queue in a _lane_. Only the first is _active_ and is reviewed. The
  *   others may be pipelined behind it (session_lane.ts).
@@ -299,7 +299,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const losses = this.#suspect?.losses;
     if (hasTooManyLosses(losses)) return this.#giveUpOnceConfirmed(losses!);
     if (owner === undefined) return this.#waitForOwner();
-    // A new owner may need a moment to start its term. The old owner's backoff is too long for that.
+    // A new owner may need a moment to start its term. The old owner's backoff is too long for
+    // that.
     if (owner !== this.#owner) this.#waits?.resetBackoff();
     this.#owner = owner;
     if (this.#phase === "unrouted" && this.#tryNearerBackup(shard!)) return;
@@ -437,8 +438,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   // Attempts on the owner.
 
   /**
-   * Pipelines this call behind the previous one of its lane, on the same link. Returns true if it is
-   * in flight there, and false if it has to wait for its turn.
+   * Pipelines this call behind the previous one of its lane, on the same link. Returns true if it
+   * is in flight there, and false if it has to wait for its turn.
    */
   sendAfter(previous: this): boolean {
     const link = previous.exchange?.link;

@@ -26,7 +26,7 @@ interface Read extends PromiseWithResolvers<unknown> {
 }
 
 /** The reads that have passed the client's middleware in this microtask, by their batch. */
-const waiting = new WeakMap<object, Read[]>();
+const readsByBatch = new WeakMap<object, Read[]>();
 
 /** Makes a read together with the others that have the same `SessionAddress.batch`. */
 export function readInBatch(
@@ -35,9 +35,9 @@ export function readInBatch(
   args: CallArguments,
 ): Promise<unknown> {
   const batch = args.session!.batch!;
-  const reads = waiting.getOrInsertComputed(batch, () => {
+  const reads = readsByBatch.getOrInsertComputed(batch, () => {
     queueMicrotask(() => {
-      waiting.delete(batch);
+      readsByBatch.delete(batch);
       sendRound(deps, reads, 1);
     });
     return [];
@@ -81,6 +81,10 @@ function sendRound(deps: SessionCallDependencies, reads: readonly Read[], round:
   }
 }
 
+/**
+ * Reads several keys of one host in one call, and passes those that it leaves open to a later
+ * round.
+ */
 async function sendTogether(
   deps: SessionCallDependencies,
   reads: readonly Read[],

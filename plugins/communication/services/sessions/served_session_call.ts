@@ -71,11 +71,13 @@ export class ServedSessionCall {
       if (problem !== undefined) return this.#refuse(problem);
       if (this.#lacksFields(call)) return this.#call.fail(fieldsRequest);
     }
+    // If the previous call still has its turn, this one waits for it, or is refused if its caller
+    // may have no more calls waiting.
     const predecessor = this.#owner.callTurns.predecessorOf(call);
     if (predecessor === undefined) {
-      this.#takeTurn(call, input);
+      this.#dispatchInTurn(call, input);
     } else if (this.#owner.mayWaitForTurn(this.#call.caller)) {
-      predecessor.then(() => serveOnStack(this.#call, () => this.#takeTurn(call, input)));
+      predecessor.then(() => serveOnStack(this.#call, () => this.#dispatchInTurn(call, input)));
     } else {
       this.#call.threw(outOfTurn());
     }
@@ -99,7 +101,9 @@ export class ServedSessionCall {
     return hostVersion !== undefined && stateVersion !== undefined && stateVersion !== hostVersion;
   }
 
-  /** A caller sends its `mask`, the list of its fields, once it has met a host with another schema. */
+  /**
+   * A caller sends its `mask`, the list of its fields, once it has met a host with another schema.
+   */
   #isOfOtherSchema(call: SessionCall): boolean {
     if (this.#hostVersion === undefined) return false;
     return this.#hasOtherStateVersion(call) || call.tableCaller?.mask !== undefined;
@@ -130,11 +134,12 @@ export class ServedSessionCall {
     return this.hasOtherSchema || tableCaller.digest !== digest;
   }
 
-  #takeTurn(call: SessionCall, input: unknown): void {
+  #dispatchInTurn(call: SessionCall, input: unknown): void {
     if (this.#call.over) return this.#call.finish();
     const { admission, name } = this.#call.method;
     if (call.after !== undefined) {
-      // Its predecessor may have failed or not have arrived. If so, the caller sends this call again.
+      // Its predecessor may have failed or not have arrived. If so, the caller sends this call
+      // again.
       const mayRun = this.#call.deadline() > 0 && admission?.mayRunAhead(name, call);
       if (!mayRun) return this.#call.threw(outOfTurn());
       this.hasRunAhead = true;
@@ -152,7 +157,10 @@ export class ServedSessionCall {
     this.#call.dispatch(input);
   }
 
-  /** Lets the caller's next call run. Call it once this call's outcome is in the log, or it has ended. */
+  /**
+   * Lets the caller's next call run. Call it once this call's outcome is in the log, or it has
+   * ended.
+   */
   endTurn(): void {
     this.#hasTurnEnded = true;
     if (this.#turn === undefined) return;

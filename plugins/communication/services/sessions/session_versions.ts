@@ -13,6 +13,10 @@
  *
  * A difference that this code does not understand counts as incompatible. That costs a move of the
  * shard, but never loses an input.
+ *
+ * For example, version 2 adds the optional input field `note`. A call without `note` can run on
+ * version 1, and a call with it cannot. If version 2 adds a required field to the output, no call
+ * can.
  */
 import type { JsonSchema, MethodDescription } from "../../../../core/mod.ts";
 
@@ -118,7 +122,8 @@ function keepsValue(older: Schema, newer: Schema, value: unknown): boolean {
   const oldVariants = variantsOf(older);
   const newVariants = variantsOf(newer);
   if (oldVariants.length > 1 || newVariants.length > 1) {
-    // The value may belong to several new variants. Each needs an old variant that keeps its fields.
+    // The value may belong to several new variants. Each needs an old variant that keeps its
+    // fields.
     const newMatches = newVariants.filter((it) => mayMatch(it, value));
     const oldMatches = oldVariants.filter((it) => mayMatch(it, value));
     return oldMatches.length > 0 &&
@@ -168,14 +173,18 @@ function isSubtype(older: Schema, newer: Schema): boolean {
     return older.type === newer.type && isSubtype(older.items, newer.items);
   }
   if (older.type !== "object" || newer.type !== "object") return false;
-  const oldRest = older.additionalProperties;
-  const newRest = newer.additionalProperties;
-  if (typeof oldRest === "object" && typeof newRest === "object" && !isSubtype(oldRest, newRest)) {
+  const oldAdditional = older.additionalProperties;
+  const newAdditional = newer.additionalProperties;
+  if (
+    typeof oldAdditional === "object" && typeof newAdditional === "object" &&
+    !isSubtype(oldAdditional, newAdditional)
+  ) {
     return false;
   }
   if (newer.required?.some((name) => !older.required?.includes(name))) return false;
   return Object.entries(newer.properties ?? {}).every(([name, schema]) => {
     const old = propertyOf(older, name);
+    // A field that the older schema lacks is optional in the newer one, as was checked above.
     return old === undefined || isSubtype(old, schema);
   });
 }
@@ -208,6 +217,7 @@ function comparableJson(schema: Schema | JsonSchema): string {
   );
 }
 
+/** True for a value that may have fields or items, which a schema could strip. */
 function isContainer(value: unknown): boolean {
   return typeof value === "object" && value !== null && !(value instanceof Date) &&
     !ArrayBuffer.isView(value);

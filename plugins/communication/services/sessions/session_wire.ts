@@ -9,6 +9,9 @@
  *
  * The last two parts are MessagePack. A read of several keys has their list in place of the key.
  * `extras` is nil or an {@linkcode Extras}, and an undefined input is left out.
+ *
+ * `client` and `sequence` identify the call, so that an owner recognises a retry. `acknowledged`
+ * tells it which of the client's stored results are no longer needed.
  */
 import { z } from "zod";
 import {
@@ -23,6 +26,7 @@ import { maskSchema } from "../../../shared/records/field_mask.ts";
 import { encodeBody, encodeInput } from "../wire.ts";
 
 const marker = 0xc1;
+/** MessagePack's type byte for a float 64. */
 const float64 = 0xcb;
 /** The size of a MessagePack float 64, with its type byte. */
 const predecessorBytes = 9;
@@ -31,6 +35,7 @@ const maxIdLength = 256;
 const maxChainLength = 1000;
 const maxChainEntryLength = 512;
 
+/** What the caller of a table says about its schema and its update. See `TableCaller`. */
 const tableCallerSchema = z.lazy(() =>
   z.object({
     digest: z.string().optional(),
@@ -62,7 +67,7 @@ export const maxBatchKeys = 1000;
  */
 export type BatchResult = [] | [unknown] | null;
 
-/** A call's _chain_ lists the sessions whose handlers led to it. This one is of a program's call. */
+/** The empty _chain_. A call's chain lists the sessions whose handlers led to it. */
 export const noChain: readonly string[] = Object.freeze([]);
 
 const noExtras: Extras = [noChain, null, null, undefined, undefined, undefined];

@@ -98,6 +98,7 @@ export class SuspectTurn implements ExchangeHandlers, Disposable {
       processKey(owner.peer) === this.#process;
   }
 
+  /** The turn is granted: the server has accepted the exchange, or no link is left to ask. */
   accepted(): void {
     this.isGranted = true;
     // Deferred, as the constructor may get here. If the call has given the turn up by then, it is
@@ -116,6 +117,7 @@ export class SuspectTurn implements ExchangeHandlers, Disposable {
     else this.failure();
   }
 
+  /** A server grants a turn by accepting the exchange. A response means that it has not. */
   response(): void {
     this.failure();
   }

@@ -95,6 +95,9 @@ export class TableMethod {
     if (this.#name === "update" && isDeepStrictEqual(record, {})) return record;
     // An update with a function first reads the record. Its `edit` carries these two to the write.
     const edit = this.#name === "get" ? editOf(options) : undefined;
+    // An update with a function first reads the record. Its `edit` carries two things from that
+    // read to the write: the record's digest, which the host then checks, and the defaults that
+    // were filled in.
     if (edit?.isOptimistic) edit.expected = recordDigest(record);
     if (edit !== undefined) edit.defaults = takeDefaults(this.#schema, record);
     return visibleRecord(this.#schema, record, edit !== undefined);

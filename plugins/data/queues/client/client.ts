@@ -49,7 +49,7 @@ function checkArgument<T>(method: string, name: string, value: T, rule: OptionRu
 /** @throws `unavailable` if no worker could ever get a new job of a queue. */
 export type CheckRunnable = (queue: string) => void;
 
-/** Returns a new client. */
+/** Returns the client of one queue. Its adds share requests, and so do its waits for results. */
 export function queueClient(
   connection: Connection,
   definition: QueueDefinition,
@@ -84,6 +84,7 @@ export function queueClient(
     async result(id, options = {}) {
       validateStrictly("result", options, { timeout: option.duration, signal: option.signal });
       const timeoutMs = options.timeout === undefined ? Infinity : parseDuration(options.timeout);
+      // `awaitOtherWork` lets a suspect's handler lend out its slot while it waits.
       const ended = results.wait(checkArgument("result", "id", id), timeoutMs, options.signal);
       return resultOf(definition, await awaitOtherWork(ended));
     },
@@ -149,6 +150,7 @@ async function changeJob(
 ): Promise<boolean> {
   const { host, signal } = connection;
   let firstMissMs: number | undefined;
+  // The primary's `not_found` says in `arrivalMs` how long the job may still take to arrive.
   const shouldRetry = (error: unknown): boolean => {
     const { details } = partsOf(error, "details");
     const { arrivalMs = 0 } = partsOf(details, "arrivalMs");

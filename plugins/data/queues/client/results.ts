@@ -12,6 +12,7 @@ import { arrivalMs, type JobEnd, maxAwaited, refusedPart } from "../requests/wir
 const maxRequests = 64;
 /** The longest delay that a timer supports. A longer timeout gets no timer. */
 const maxTimerMs = 2 ** 31 - 1;
+/** The pause after a failed long poll, in ms. */
 const retryMs = 500;
 
 interface Request {
@@ -23,6 +24,7 @@ interface Request {
 interface Waiter extends PromiseWithResolvers<JobEnd> {
   readonly id: string;
   readonly sinceMs: number;
+  /** The long poll that asks for its job now, if any. */
   request?: Request | undefined;
 }
 
@@ -57,7 +59,7 @@ export class Results {
       : host.after(timeoutMs, () => waiter.reject(timeoutError(id, timeoutMs)));
     this.#waiters.add(waiter);
     this.#connection.countResultWait(this.#queue, 1);
-    void this.#send();
+    void this.#pollSoon();
     try {
       return await waiter.promise;
     } finally {
@@ -76,7 +78,7 @@ export class Results {
   }
 
   /** Sends a long poll for the waiters that have none, and the next one when that has ended. */
-  async #send(): Promise<void> {
+  async #pollSoon(): Promise<void> {
     if (this.#isSendDue) return;
     const { host, signal: stopped } = this.#connection;
     this.#isSendDue = true;
@@ -107,7 +109,7 @@ export class Results {
       return;
     }
     // An aborted request has no waiters left: they have gone, or another request has taken them.
-    if (!signal.aborted) void this.#send();
+    if (!signal.aborted) void this.#pollSoon();
   }
 
   /**

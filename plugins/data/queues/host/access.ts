@@ -78,6 +78,7 @@ export class QueueAccess {
     this.#requireAllowed(this.#questions(method, key));
   }
 
+  /** Checks each job or id of a request that has several, by its own key. */
   #authorizeParts(request: string, input: unknown): void {
     if (request === "wait") {
       for (const id of (input as { ids: string[] }).ids) {

@@ -4,6 +4,9 @@
  * A request is checked against the policy (access.ts). It then waits for jobs that were committed
  * before it but are still on their way from transactions or sessions' outboxes, so that a caller
  * reads its own writes. Then its handler runs (requests.ts).
+ *
+ * Two requests take other paths. `queues` is answered here, for all queues of the shard. `stage`
+ * comes only from transactions, and goes to `admit` instead of `call`.
  */
 import type { Principal } from "@mycnet/protocols/identity";
 import {
@@ -34,12 +37,15 @@ import type { JobCounts } from "./job_counts.ts";
 import { prefetchFor } from "./prefetch.ts";
 import { requests } from "./requests.ts";
 
+/** The most queues that one shard keeps open. */
 const maxQueues = 500;
+/** The pause before the stored queues are listed again after a failure, in ms. */
 const retryMs = 1000;
 /** A caller may lose its permission while these long polls wait, so they are checked again. */
 const longPollRequests: readonly string[] = ["sync", "wait", "outcomes"];
 /** These requests need not wait for jobs that were committed before them. */
-const unorderedRequests: readonly string[] = ["sync", "outcomes"];
+const requestsWithoutWait: readonly string[] = ["sync", "outcomes"];
+/** These requests need room in the queue, and let a refused outbox go first. */
 const addingRequests: readonly string[] = ["add", "submit", "stage"];
 /** The key of the session in which a transaction _stages_ its jobs: keeps them until its commit. */
 const stagedKey = /^(?<queue>[^/]+)\/staged\/[\w.-]+$/;
@@ -136,6 +142,7 @@ export class QueueEngine implements ShardEngine {
     return this.queues.values().every((it) => it.catchUp().meta.totals.added === 0);
   }
 
+  /** Tells a queue that a transaction has committed a row with jobs for it. */
   committed(key: string): void {
     const [name, kind] = key.split("/", 2);
     if (kind === "staged") this.#open(name).stage(key);
@@ -152,7 +159,7 @@ export class QueueEngine implements ShardEngine {
     method: string,
     deadline: () => number,
   ): Promise<unknown> | undefined {
-    if (unorderedRequests.includes(method)) return undefined;
+    if (requestsWithoutWait.includes(method)) return undefined;
     const isOwn = ({ key }: PreparedRow): boolean => groupOf(key) === name;
     // If sessions' outboxes deliver to this queue, they are waited for, except by a delivery
     // itself.

@@ -37,7 +37,7 @@ export class QueueHost {
       const shard = shardOfKey(groupOf(context.key), shardCount);
       const { settings, jobs } = await this.#engines.get(shard)!.admit(context, sent);
       const batch = { settings, jobs: [...context.state.jobs, ...jobs] };
-      new BatchSize().add(batch.jobs);
+      new BatchSize().add(batch.jobs); // Throws if the transaction's jobs are too large together.
       context.state = batch;
     };
     const owned = new AsyncDisposableStack();

@@ -134,8 +134,8 @@ export const requests: Handlers = {
     }
     const read = () => ({ ...hosted.queue.outcomes.read(request), history: hosted.queue.history });
     const page = read();
-    // `history` is an id that a restore changes. A caller that wants to wait names the one it
-    // knows.
+    // `history` is an id that a restore changes. A caller that wants to wait names the one it knows
+    // in `waitsIn`. If that is outdated, it is answered at once and so learns of the restore.
     const mayWait = waitsIn === page.history;
     if (!mayWait || page.outcomes.length > 0) return page;
     await hosted.outcomePolls.wait(outboxOf(request), context);
@@ -150,6 +150,7 @@ export const requests: Handlers = {
 
   pause: (hosted, paused, context) =>
     hosted.step(({ queue }) => {
+      // Resuming also ends a hold that a handler has asked for.
       queue.configure(paused ? { paused } : { paused, heldUntil: undefined });
       return null;
     }, context),
@@ -172,6 +173,7 @@ function snapshotOf({ jobs }: Queue, id: string): Job | undefined {
   return job && { ...job, input: jobs.inputOf(job) };
 }
 
+/** Returns a job. @throws `not_found`, which says how long the job may still take to arrive. */
 function requireJob(hosted: HostedQueue, id: string): Job {
   const job = hosted.catchUp().get(id);
   if (job === undefined) throw noSuchJob(hosted.name, id, { arrivalMs: hosted.arrivalMsOf(id) });

@@ -14,6 +14,7 @@ import type { LongPolls } from "../../shards/engines/long_polls.ts";
 
 /** How long a request waits if one of its jobs is unknown, but may still be on its way, in ms. */
 const absentMs = 1000;
+/** The size at which the cache of unfinished jobs is emptied. */
 const maxRemembered = 50_000;
 
 interface Waiter extends PromiseWithResolvers<JobEnd[]> {
@@ -81,7 +82,10 @@ export class Waiters {
     for (const { reject } of this.#waiters) reject(reason);
   }
 
-  /** Returns the ends of the finished and the unknown jobs, as far as one message has room. */
+  /**
+   * Returns the ends of the finished and the unknown jobs, as far as one message has room. It also
+   * caches the unfinished ones, and makes the failures that it reports final.
+   */
   #endsOf(queue: Queue, ids: readonly string[]): JobEnd[] {
     const ends: JobEnd[] = [];
     if (this.#unfinished.size > maxRemembered) this.#unfinished.clear();

@@ -56,7 +56,9 @@ export class Connection implements Disposable {
   #isDraining = false;
   /** True once the full nodes are known to host the queues. */
   #isEnabled = false;
-  #hasLongNames = false;
+  /** True once the cluster's format is known to store long ids and keys. */
+  #allowsLongNames = false;
+  /** The attempt to store the marker that is in flight. Concurrent requests share it. */
   #enabling: Promise<void> | undefined;
   #engineClient: EngineClient<Requests> | undefined;
 
@@ -108,12 +110,12 @@ export class Connection implements Disposable {
 
   /** @throws `not_finalized` unless the cluster stores long ids and keys; `no_quorum`. */
   async requireLongNames(): Promise<void> {
-    if (this.#hasLongNames) return;
+    if (this.#allowsLongNames) return;
     const [engine] = this.#providers.engines;
     const read = () => engine?.read(formatRecord.table, { signal: this.signal });
     const record = (await withoutCallContext(read))?.entries[0];
-    this.#hasLongNames = decodeFormat(record?.value) >= longIdFormat;
-    if (!this.#hasLongNames) throw longNameError();
+    this.#allowsLongNames = decodeFormat(record?.value) >= longIdFormat;
+    if (!this.#allowsLongNames) throw longNameError();
   }
 
   /** Returns all queues, without starting their shards if there are none. */
@@ -219,6 +221,7 @@ export class Connection implements Disposable {
   /** Returns the running provider of a capability. @throws `closed`, `plugin_missing`. */
   #requireProvider<T>([provider]: LiveList<T>, name: string): T {
     if (provider !== undefined) return provider;
+    // During a drain, the provider has more likely stopped than never run.
     if (this.#isDraining) throw stopping();
     throw missingPlugin(
       name,

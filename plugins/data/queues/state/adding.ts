@@ -7,6 +7,10 @@
  *   one is stored under `next/` until that attempt ends.
  * - With `watch`, a workflow asks for the job's outcome (watchers.ts). It watches a known job
  *   instead of adding another.
+ *
+ * A job's id is `id` if its adder has chosen one, `randomId` if it comes from a handler or a
+ * transaction without one, and otherwise generated here. Only a chosen id is remembered for the
+ * deduplication window.
  */
 import { type AddedJob, shortLived } from "../../../../core/mod.ts";
 import type { NewJob } from "../../shared/jobs.ts";
@@ -83,6 +87,7 @@ export function startReplacement(queue: Queue, ended: Job, time: number): boolea
   return true;
 }
 
+/** True if an add with an id must add nothing. @param earlier the stored job with that id. */
 function isDuplicate(
   queue: Queue,
   added: Identity,
@@ -110,6 +115,7 @@ function rememberId({ jobs, meta }: Queue, { id, replace }: Identity, time: numb
   if (!hasExpiry) jobs.expireAt(row, time + deduplicateMs);
 }
 
+/** Replaces a job that is waiting, delayed or finished. */
 function replaceIdleJob(queue: Queue, earlier: Job, job: Job, dueAt: number, time: number): void {
   const { jobs } = queue;
   const keepsTurn = stateOf(earlier) === "waiting" && dueAt <= time &&
@@ -143,6 +149,7 @@ function replaceRunningJob(
   const row = `next/${job.id}`;
   job.at = dueAt;
   if (job.key !== undefined && job.key === running.key && dueAt <= time) {
+    // A second replacement takes over the place that the first has reserved.
     job.place = jobs.table.get<Job>(row)?.place || keys.reserve(job.key);
   }
   jobs.table.set(row, job, job.input!.length);

@@ -103,14 +103,14 @@ export function changePage(queue: Queue, request: BulkRequest, time: number): Bu
   for (const entry of entries) {
     const { place } = entry;
     // The rows of running jobs are reused slots, and have no position.
-    const isAfterStart = state !== "running" && positionOf(place) > bound;
+    const isLaterThanBound = state !== "running" && positionOf(place) > bound;
     // Only the delayed jobs are not in the order of their positions.
-    if (isAfterStart && state !== "delayed") {
+    if (isLaterThanBound && state !== "delayed") {
       // `waiting/` has one index for each priority, so only the rest of this one is skipped.
       const ownIndex = place.slice(0, place.lastIndexOf("/") + 1);
       return pageUpTo(ownIndex + endOfPrefix);
     }
-    if (!isAfterStart) changeJob(queue, request, { index, entry, tally }, time);
+    if (!isLaterThanBound) changeJob(queue, request, { index, entry, tally }, time);
     if (Math.max(tally.readBytes, table.bufferedBytes) >= pageBytes) return pageUpTo(place);
   }
   if (entries.length === pageEntries) return pageUpTo(entries.at(-1)!.place);

@@ -5,6 +5,9 @@
  * A _loss_ is an attempt whose worker vanished. A job that keeps losing workers is a _suspect_, and
  * is run apart from others. If it then loses a worker while it runs alone, it is _set aside_: it
  * fails, whatever attempts it has left (plugins/shared/calls/suspects.ts).
+ *
+ * A job's `attempts` was raised when the attempt started. So the outcomes that use up no attempt
+ * lower it again: `released`, `unreadable`, and a handler's request for a later run.
  */
 import type { RetryLater } from "../../../../core/mod.ts";
 import { isCulprit, setAsideReason } from "../../../shared/calls/suspects.ts";

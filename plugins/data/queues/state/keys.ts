@@ -9,6 +9,10 @@
  * An _index_ is a sorted range of rows that lists jobs, and a job's _place_ is its row in one.
  * Apart from all this, a handler may _pause_ its job's key until a time, which the row has as
  * `heldUntil`. A _suspect_ is a job that may have crashed its workers.
+ *
+ * For example, with a concurrency of 1, the jobs a1, a2 and b1 of the keys a and b are added. a1
+ * and b1 hold their keys and are ready, and a2 is in a's line. When a1 finishes, a2 becomes ready
+ * behind b1. A job holds its key from then until it has finished, also while it waits for a retry.
  */
 import { priorities } from "../../shared/jobs.ts";
 import { isSuspect, type Job, type Jobs, positionOf, unreadPrefix } from "./jobs.ts";
@@ -24,7 +28,9 @@ import {
 } from "./rate.ts";
 import { ordered } from "../../shards/engines/table.ts";
 
-/** The most jobs of a key that become ready at once. A raised limit takes effect in small changes. */
+/**
+ * The most jobs of a key that become ready at once. A raised limit takes effect in small changes.
+ */
 const maxAdmitted = 2;
 /** Ends the name of an index of suspects, which a worker without a slot for one skips. */
 const suspectSuffix = "-suspect/";
@@ -46,6 +52,7 @@ export interface KeyState {
    */
   head: number;
   tail: number;
+  /** The recent starts, for the key's rate limit. */
   window?: RateWindow | undefined;
   /** No job starts before this time, because a handler has asked so. */
   heldUntil?: number | undefined;
@@ -69,6 +76,7 @@ export class Keys {
     const state = this.#stateOf(key) ?? { holders: 0, head: 0, tail: 0 };
     jobs.move(job, lineOf(key) + ordered(state.tail), since);
     state.tail++;
+    // Even a key's only job goes through its line, and is made ready here.
     this.#admit(key, state, since);
   }
 
@@ -77,7 +85,9 @@ export class Keys {
     this.#jobs.move(job, readyIndexOf(job) + ordered(position), since);
   }
 
-  /** Counts a start against the key's rate. Returns 0, or else the time until which it must wait. */
+  /**
+   * Counts a start against the key's rate. Returns 0, or else the time until which it must wait.
+   */
   tryStart({ key }: Job, time: number): number {
     const { meta } = this.#jobs;
     const { perKey } = meta.settings;
@@ -164,7 +174,9 @@ export class Keys {
     if (state?.holders === 0) this.#admit(key, state, time);
   }
 
-  /** Gives a key the row that a repair has derived from its jobs, and passes a lost job's turn on. */
+  /**
+   * Gives a key the row that a repair has derived from its jobs, and passes a lost job's turn on.
+   */
   replaceState(key: string, state: KeyState, time: number): void {
     const replaced = { ...this.#stateOf(key), ...state };
     this.#admit(key, replaced, time);

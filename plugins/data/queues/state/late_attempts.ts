@@ -24,8 +24,8 @@ import type { Queue } from "./queue.ts";
 /**
  * Completes a job with the result of a lost attempt, if that still counts.
  *
- * A newer attempt may be running. It must be aborted, but counts against the limits until it ends. So
- * it is moved to a _stand-in_, a placeholder job, which this function returns.
+ * A newer attempt may be running. It must be aborted, but counts against the limits until it ends.
+ * So it is moved to a _stand-in_, a placeholder job, which this function returns.
  */
 export function completeLate(
   queue: Queue,

@@ -92,10 +92,12 @@ function settingsLabel(queue: string): string {
     "it is not paused, and has default settings until a worker or adder gives its own";
 }
 
+/** The repair of one queue. Its generators yield between rows, so that other work can run. */
 class QueueRepair {
   readonly #shard: DamagedShard;
   readonly #name: string;
   readonly #table: Table;
+  /** Undefined if the row `meta` was lost, or never existed. */
   readonly #storedMeta: Meta | undefined;
   readonly #jobs: Jobs;
   readonly #keys: Keys;
@@ -123,9 +125,9 @@ class QueueRepair {
     yield* this.#visit("repair/", (key) => table.set(`repair/${key}`, undefined));
     yield* this.#visit("expiry/", (key) => table.set(`expiry/${key}`, undefined));
     for (const index of indexes) {
-      yield* this.#visit(`${index}/`, (key) => this.#checkEntry(`${index}/${key}`));
+      yield* this.#visit(`${index}/`, (key) => this.#dropStaleEntry(`${index}/${key}`));
     }
-    yield* this.#visit("input/", (id) => this.#checkInputRow(id));
+    yield* this.#visit("input/", (id) => this.#dropOrphanedInput(id));
     // Rebuild the indexes and the counts.
     yield* this.#visit("job/", (id) => this.#recount(jobs.get(id)!));
     jobs.saveMeta();
@@ -136,11 +138,12 @@ class QueueRepair {
     });
     yield* this.#visitAndSaveMeta("repair/", (key) => this.#replaceKeyState(key));
     // Handle lost inputs and orphaned replacements, and schedule the expiry of known ids again.
-    yield* this.#visitAndSaveMeta("job/", (id) => this.#checkInput(jobs.get(id)!));
-    yield* this.#visit("next/", (id) => this.#checkReplacement(id));
+    yield* this.#visitAndSaveMeta("job/", (id) => this.#failIfInputLost(jobs.get(id)!));
+    yield* this.#visit("next/", (id) => this.#dropOrphanedReplacement(id));
     yield* this.#visitAndSaveMeta("id/", (id) => jobs.expireAt(`id/${id}`, table.get(`id/${id}`)!));
   }
 
+  /** Calls `visit` with the rest of each key that has a prefix. */
   #visit(prefix: string, visit: (key: string) => void): RepairSteps {
     return visitKeys(this.#table, this.#shard.keys(`${this.#name}/${prefix}`), visit);
   }
@@ -154,20 +157,20 @@ class QueueRepair {
   }
 
   /** Deletes an index row unless its job exists and is listed there. */
-  #checkEntry(place: string): void {
+  #dropStaleEntry(place: string): void {
     const { id } = this.#jobs.entryAt(place)!;
     const job = this.#jobs.get(id);
     if (job === undefined) this.#shard.report(jobLabel(this.#name, id));
     if (job?.place !== place && job?.agePlace !== place) this.#table.set(place, undefined);
   }
 
-  #checkInputRow(id: string): void {
+  #dropOrphanedInput(id: string): void {
     if (this.#jobs.get(id) !== undefined) return;
     this.#shard.report(jobLabel(this.#name, id));
     this.#table.set(`input/${id}`, undefined);
   }
 
-  #checkReplacement(id: string): void {
+  #dropOrphanedReplacement(id: string): void {
     if (this.#jobs.get(id)?.attempt?.isReplaced) return;
     this.#shard.report(replacementLabel(this.#name, id));
     this.#table.set(`next/${id}`, undefined);
@@ -205,6 +208,7 @@ class QueueRepair {
     table.set(row, state);
   }
 
+  /** Replaces a key's row by the sums in its temporary row, and deletes that. */
   #replaceKeyState(key: string): void {
     const state = this.#table.get<KeyState>(`repair/${key}`) ?? { holders: 0, head: 0, tail: 0 };
     this.#table.set(`repair/${key}`, undefined);
@@ -212,7 +216,7 @@ class QueueRepair {
   }
 
   /** Fails a job whose input is gone. */
-  #checkInput(job: Job): void {
+  #failIfInputLost(job: Job): void {
     const jobs = this.#jobs;
     const { time } = this.#shard;
     if (jobs.inputOf(job) !== undefined) return;

@@ -88,6 +88,7 @@ export function nextSuspect(queue: Queue, reader: string, time: number): Isolati
   return isolationOfJob(queue, queue.jobs.first(index)!);
 }
 
+/** True if a job waits, and neither a pause nor the queue's own limits keep it from starting. */
 function mayStart(queue: Queue, time: number): boolean {
   const { paused, counts, settings } = queue.meta;
   return !paused && counts.waiting > 0 && counts.running < settings.concurrency &&
@@ -124,6 +125,7 @@ function hasSlot(queue: Queue, worker: string, report: SuspectReport, index: str
   return isolationOfJob(queue, queue.jobs.first(index)!) === "limited";
 }
 
+/** Returns which kind of slot a job needs, or undefined if it is no suspect. */
 function isolationOfJob({ meta }: Queue, { losses, attempts }: Job): Isolation | undefined {
   const isLastAttempt = attempts + 1 >= meta.settings.attempts;
   return isolationOf(losses, isLastAttempt);

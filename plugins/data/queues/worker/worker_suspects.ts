@@ -45,9 +45,11 @@ export class WorkerSuspects implements Disposable {
   readonly #changed: () => void;
   /** The slots of attempts, by token. */
   readonly #slots = new Map<string, SuspectSlot>();
+  /** The tokens of the suspects that wait for other work. */
   readonly #waiting = new Set<string>();
   readonly #unconfirmed = new Set<UnconfirmedChange>();
   #offer: Offer | undefined;
+  /** Set while it queues for a slot. It then has no `#offer`. */
   #acquiring: AbortController | undefined;
   #latestRequest = 0;
 
@@ -82,6 +84,7 @@ export class WorkerSuspects implements Disposable {
 
   /** Returns this part of a request. @param holding the tokens of the attempts that go on. */
   report(request: number, holding: readonly string[]): SuspectReport {
+    // A declined slot is not offered again, so that it is freed once its open requests have ended.
     const offer = this.#offer?.isDeclined ? undefined : this.#offer;
     offer?.requests.add(request);
     this.#latestRequest = request;

@@ -87,6 +87,7 @@ function shardStatus(records: LogRecords, shard: number, log: LogHost | undefine
   const copies = record === undefined ? [] : copiesOf(record);
   const epoch = record?.epoch ?? 0;
   const leader = placer?.shard.leader;
+  // Only the present primary knows the learners and the lag of each copy.
   if (leader?.epoch !== epoch) return { shard, epoch, copies, problem };
   const { commit, log: { last } } = placer!.shard.copy;
   const lagOf = (node: string) => last - (leader.progressOf(node)?.matched ?? last);
@@ -97,7 +98,10 @@ function shardStatus(records: LogRecords, shard: number, log: LogHost | undefine
   return { shard, epoch, copies: all, committed: commit, problem };
 }
 
-/** Abandons the shards that cannot get a primary from their members. See `ReplicationLog.acceptLoss`. */
+/**
+ * Abandons the shards that cannot get a primary from their members. See
+ * `ReplicationLog.acceptLoss`.
+ */
 export async function acceptLoss(
   dependencies: OperationDependencies,
   name: string,
@@ -171,6 +175,8 @@ async function findStuck(
     if (record.unverified && isPrimaryAlone) return true;
     return records.isUnconfirmed(record) && present.length < expected.length;
   };
+  // `copyOf` has the answers so far. The members of a shard that still looks stuck are asked,
+  // unless its record already marks them all as lost.
   const openQuestions = (copyOf: CopyOf): Question[] =>
     shards.filter((it) => isStuck(it, copyOf) && !records.isLost(it))
       .flatMap((shard) => records.get(shard)!.members.map(({ node }) => ({ node, shard })));

@@ -1,9 +1,9 @@
 /**
  * Flow control for the copies that all logs of this node send to one host.
  *
- * A priority only orders what a link has queued. Commits and pings still wait behind the bytes in the
- * socket's buffer, and a link whose queue is full takes no entries. So, as in TCP Vegas, the window
- * holds only what the host confirms within its lowest latency plus a short delay.
+ * A priority only orders what a link has queued. Commits and pings still wait behind the bytes in
+ * the socket's buffer, and a link whose queue is full takes no entries. So, as in TCP Vegas, the
+ * window holds only what the host confirms within its lowest latency plus a short delay.
  *
  * The copies are snapshots, and the entries for followers that are catching up. Each message first
  * needs a _grant_, which takes room in the window until the host confirms the message.
@@ -42,7 +42,7 @@ export class CopyWindow {
   #lowestMs = Infinity;
   #snapshots = 0;
   /** Callbacks of the logs that wait for a snapshot to end. */
-  readonly #waiting = new Set<() => void>();
+  readonly #snapshotWaiters = new Set<() => void>();
 
   constructor(host: Pick<Host, "now">) {
     this.#host = host;
@@ -55,7 +55,7 @@ export class CopyWindow {
   /** Returns true if a further snapshot may start. Otherwise calls `wake` when one has ended. */
   admitsSnapshot(wake: () => void): boolean {
     if (this.#snapshots < maxSnapshots) return true;
-    this.#waiting.add(wake);
+    this.#snapshotWaiters.add(wake);
     return false;
   }
 
@@ -65,13 +65,16 @@ export class CopyWindow {
     return {
       [Symbol.dispose]: () => {
         this.#snapshots--;
-        for (const wake of this.#waiting) wake();
-        this.#waiting.clear();
+        for (const wake of this.#snapshotWaiters) wake();
+        this.#snapshotWaiters.clear();
       },
     };
   }
 
-  /** Calls `granted` in the order of the requests, perhaps at once. A grant needs only some free room, so a large message may exceed the window. */
+  /**
+   * Calls `granted` in the order of the requests, perhaps at once. A grant needs only some free
+   * room, so a large message may exceed the window.
+   */
   request(bytes: number, granted: (grant: Grant) => void): void {
     this.#requests.add({ bytes, granted });
     this.#grantRequests();
@@ -129,8 +132,9 @@ export class CopyWindow {
   }
 
   /**
-   * Fits the window to the measured rate. For example, 1 MB in flight that is confirmed after 200 ms
-   * is 5 KB per ms. With a lowest latency of 20 ms, the window becomes 5 KB * (20 + 100) = 600 KB.
+   * Fits the window to the measured rate. For example, 1 MB in flight that is confirmed after 200
+   * ms is 5 KB per ms. With a lowest latency of 20 ms, the window becomes 5 KB * (20 + 100) = 600
+   * KB.
    */
   #resize(confirmedBytes: number, tookMs: number): void {
     this.#lowestMs = Math.min(this.#lowestMs, tookMs);

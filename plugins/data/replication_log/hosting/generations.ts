@@ -12,6 +12,11 @@
  *
  * The records may be unknown at a start, or outdated after a restore of the coordination store. So
  * the node also keeps the layout in a file, and the later of the two layouts counts.
+ *
+ * For example, a new log has the defined generation 0. A resharding plans generation 1, and both
+ * are open. At the switch, 0 closes and 1 serves. A drop then ends 1, and the next defined
+ * generation opens. It has a higher number, but like every defined one it is under `definedId` in
+ * `#open`.
  */
 import {
   errorFields,
@@ -31,7 +36,7 @@ import type { LogHostDependencies } from "./context.ts";
 import type { LogHost } from "./hosted_log.ts";
 
 /** The pause after each write to the records or to the layout file, in ms. */
-const retryMs = 1000;
+const writePauseMs = 1000;
 /** The `layoutId` of the defined generation. That of any other is its generation's number. */
 const definedId = 0;
 
@@ -67,12 +72,13 @@ export class LogGenerations implements HostedLog {
   /** The open generations, by `layoutId`. */
   readonly #open = new Map<number, LogHost>();
   readonly #stopped = new AbortController();
-  readonly #following: Disposable;
+  readonly #recordsWatch: Disposable;
   #serving: LogHost;
   /** The latest layout that this node has seen serve. */
   #knownLayout: ShardLayout | undefined;
   /** The generation of the layout in this node's layout file (journal/layout_file.ts). */
   #storedGeneration = 0;
+  /** True during a write and the pause after it. */
   #isWriting = false;
 
   constructor(dependencies: GenerationsDependencies) {
@@ -81,7 +87,7 @@ export class LogGenerations implements HostedLog {
     this.#log = new RateLimitedLogger(dependencies.host);
     this.#knownLayout = dependencies.swept?.layout;
     this.#serving = this.#start(undefined, (stored) => this.#chooseDefinedGeneration(stored));
-    this.#following = dependencies.records.onChange(() => this.#reconcile());
+    this.#recordsWatch = dependencies.records.onChange(() => this.#reconcile());
   }
 
   /**
@@ -96,7 +102,7 @@ export class LogGenerations implements HostedLog {
   readonly hostingProblem = (): string | undefined => this.#serving.problem;
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#following[Symbol.dispose]();
+    this.#recordsWatch[Symbol.dispose]();
     this.#stopped.abort(new MycnetError("closed", "this node stopped hosting the log"));
     await Promise.all(Array.from(this.#open.values(), (it) => it[Symbol.asyncDispose]()));
   }
@@ -154,7 +160,7 @@ export class LogGenerations implements HostedLog {
   ): LogHost {
     const { definition, records, follow, start, retire } = this.#dependencies;
     const watched = new AbortController();
-    // `#nextWrite` writes through `records`, which for that must watch for restores of the store.
+    // `#startNextWrite` writes through `records`, which must then watch for restores of the store.
     // While the defined generation is open, it runs that watch.
     if (layout !== undefined) records.watchAsWriter(watched.signal);
     const log = start({
@@ -175,13 +181,13 @@ export class LogGenerations implements HostedLog {
 
   #writeIfDue(): void {
     if (this.#isWriting) return;
-    const write = this.#nextWrite();
+    const write = this.#startNextWrite();
     if (write === undefined) return;
     const { host } = this.#dependencies;
     this.#isWriting = true;
     // The pause also gives the watch time to show the write.
     void write.catch((error) => this.#logFailure(error))
-      .then(() => host.sleep(retryMs, this.#stopped.signal))
+      .then(() => host.sleep(writePauseMs, this.#stopped.signal))
       .then(() => {
         this.#isWriting = false;
         this.#reconcile();
@@ -189,7 +195,7 @@ export class LogGenerations implements HostedLog {
   }
 
   /** Starts the next step that brings the disk and the records in line with the layout. */
-  #nextWrite(): Promise<unknown> | undefined {
+  #startNextWrite(): Promise<unknown> | undefined {
     const { store, records } = this.#dependencies;
     const { signal } = this.#stopped;
     const layout = this.#knownLayout;

@@ -13,7 +13,8 @@
  *
  * Three values describe this node's part: `problem` says why the log cannot work here, `state` is
  * what this node offers now if it does work, and `announced` is the `state` that other hosts were
- * last told. Public members without a comment implement `LogContext` (context.ts) or `HostedLog`.
+ * last told. Most public members without a comment implement `LogContext` (context.ts) or
+ * `HostedLog`.
  */
 import { answersShardProbe, isRunning, type ShardMessage } from "@mycnet/protocols/replication";
 import {

@@ -1,6 +1,6 @@
 /**
- * Opens this node's copies of a log, and checks that they are the ones that the log's records in the
- * coordination store describe. They may differ in two ways:
+ * Opens this node's copies of a log, and checks that they are the ones that the log's records in
+ * the coordination store describe. They may differ in two ways:
  * - The log was dropped or resharded, which starts a new _generation_ of its shards. The copies of
  *   the old generation are then closed.
  * - The program defines the log differently than it was created, a _mismatch_. The copies are then
@@ -35,7 +35,10 @@ export class LocalCopies {
     this.#closeDropped = closeDropped;
   }
 
-  /** True if the records are known, and describe the generation of this node's copies. */
+  /**
+   * True if the records are known, and describe the generation of this node's copies. That is
+   * independent of `isOpen`, since the copies open without waiting for the records.
+   */
   get isCurrent(): boolean {
     const { isLoaded, drop } = this.#log.records;
     return isLoaded && isLive(drop, this.generation) && drop.phase !== "deleting";
@@ -45,6 +48,8 @@ export class LocalCopies {
   get mismatch(): string | undefined {
     const isRecorded = isLive(this.#log.records.drop, this.generation);
     const stored = isRecorded ? this.#log.records.get(0) : undefined;
+    // The record of shard 0 fixes the definition. The store's is compared, and also the one that
+    // this node has adopted or read from its journal.
     return mismatchOf(this.#log.definition, stored) ??
       mismatchOf(this.#log.definition, this.#log.replicator.shards[0].record);
   }
@@ -69,10 +74,12 @@ export class LocalCopies {
     let hasJournal = false;
     while (!signal.aborted) {
       try {
-        // The journal is read without waiting for the records, which rarely name another generation.
+        // The journal is read without waiting for the records, which rarely name another
+        // generation.
         this.generation ??= await chooseGeneration(
           storage ? await latestGeneration(storage.store, definition.name) : 0,
         );
+        // A resharding has replaced the shards of the program's definition.
         if (this.generation === undefined) return this.abandonGeneration();
         if (!hasJournal) await replicator.open(this.generation, layout !== undefined);
         hasJournal = true;

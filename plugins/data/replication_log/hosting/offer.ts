@@ -4,6 +4,12 @@
  * A host that is slow, flapping or out of disk space would hold up every shard that it has. It
  * therefore takes itself out for a while, as a _hold-down_ does in routing: it reports "stopping"
  * although it keeps running. The hold-down ends early if the other hosts cannot do without it.
+ *
+ * The offered state, `current`, is the first of these that applies:
+ * 1. `intent`, if the node is stopping or draining.
+ * 2. "leaving", during a leave of the cluster that may still be cancelled.
+ * 3. "stopping", during a hold-down.
+ * 4. "up".
  */
 import { HoldDown, type ShardHost } from "@mycnet/protocols/replication";
 import { hostsWithRoom, isDiskShort, isSecondMachine } from "./disk_space.ts";
@@ -60,6 +66,7 @@ export class Offer {
     if (this.#isOutgrown()) this.holdDown.handleFullDisk(nowMs);
     const previousReason = this.holdDown.reason;
     const otherStates = this.#otherHosts().map(({ node }) => this.#hosts.stateOf(node, nowMs));
+    // This node stays out only while so many other hosts are up.
     const requiredUp = Math.max(2, Math.min(config.copies, config.minCopies));
     const isNeeded = () => this.#isNeededForRoom(nowMs) || this.#isNeededForDatacenters(nowMs);
     this.holdDown.handleTick(nowMs, otherStates, requiredUp, isNeeded);
@@ -75,8 +82,8 @@ export class Offer {
   }
 
   /**
-   * True if shards that go on growing on other hosts would fill this one's disk. During the hold-down
-   * it deletes those copies, so it has room to take them again once they have shrunk.
+   * True if shards that go on growing on other hosts would fill this one's disk. During the
+   * hold-down it deletes those copies, so it has room to take them again once they have shrunk.
    */
   #isOutgrown(): boolean {
     const { dependencies: { self, config, monitor } } = this.#log;

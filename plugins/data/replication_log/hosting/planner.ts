@@ -5,6 +5,9 @@
  * at most one change. A _plan_ is one round of steps. Stepping every shard at every tick would be
  * most of an idle host's work, so a plan skips the shards whose inputs are unchanged. When all
  * shards are _at rest_, with nothing to do or wait for, the log _sleeps_ and skips most ticks.
+ *
+ * Three methods ask for a plan. `planLater` forces a step for a shard, `schedulePlan` steps only
+ * what has changed, and both run after this turn. `planNow` is like `schedulePlan`, at once.
  */
 import type { PlacementView, ShardHost, ShardRecord } from "@mycnet/protocols/replication";
 import { Condition, withoutCallContext } from "../../../../core/mod.ts";
@@ -28,9 +31,10 @@ export class Planner {
   readonly #hosts: HostStates;
   readonly #offer: Offer;
   readonly #registration: Registration;
+  /** Signalled after each plan. */
   readonly #planned = new Condition();
   /** The record of each shard at its last step. A shard without an entry needs a step. */
-  readonly #stepped = new Map<number, ShardRecord | undefined>();
+  readonly #recordAtLastStep = new Map<number, ShardRecord | undefined>();
   #isPlanDue = false;
   /** The inputs that all steps share, as of the last plan. */
   #planInputs: readonly unknown[] = [];
@@ -78,7 +82,7 @@ export class Planner {
     if (needsFullPlan) this.#invalidateSteps();
     for (const { schedule, shard } of this.#log.placers) {
       const isStepDue = schedule.handleTick();
-      if (isStepDue) this.#stepped.delete(shard.number);
+      if (isStepDue) this.#recordAtLastStep.delete(shard.number);
     }
     this.#plan(true);
     this.#isAtRest = this.#log.state === "up" && this.#registration.isListed &&
@@ -88,7 +92,7 @@ export class Planner {
   /** Schedules a step for one shard, or for all. */
   planLater(shard?: Shard): void {
     if (shard === undefined) this.#invalidateSteps();
-    else this.#stepped.delete(shard.number);
+    else this.#recordAtLastStep.delete(shard.number);
     this.schedulePlan();
   }
 
@@ -122,6 +126,7 @@ export class Planner {
   }
 
   #handleSlowDisk(nowMs: number): void {
+    // With one copy of each shard, this node does not give its shards up for a slow disk.
     if (this.#log.dependencies.config.copies === 1) return;
     this.#offer.holdDown.handleSlowDisk(nowMs);
     this.wake();
@@ -146,7 +151,7 @@ export class Planner {
     const isWorking = this.#log.state !== undefined;
     if (formatProblem(records) === undefined) replicator.useFormat(records.format);
     const isNewLog = records.get(0) === undefined;
-    this.#noteInputs([
+    this.#compareInputs([
       this.#log.state,
       records.hosts,
       records.recovery,
@@ -158,9 +163,11 @@ export class Planner {
     ]);
     this.#hosts.rankings().forEach((ranked, shard) => {
       const record = records.get(shard);
-      const isUnchanged = this.#stepped.has(shard) && this.#stepped.get(shard) === record;
+      // Each change of a record makes a new object. `has` tells "no record" from "needs a step".
+      const isUnchanged = this.#recordAtLastStep.has(shard) &&
+        this.#recordAtLastStep.get(shard) === record;
       if (isUnchanged) return;
-      this.#stepped.set(shard, record);
+      this.#recordAtLastStep.set(shard, record);
       // Shard 0 is created first, since its record fixes the number of shards.
       if (isNewLog && placers[shard].awaitsFirstShard) return;
       const view = { self: self.node, ranked, copies, minCopies, minDatacenters, stateOf };
@@ -174,7 +181,7 @@ export class Planner {
   }
 
   /** Gives every shard a step if an input that they share has changed. */
-  #noteInputs(inputs: readonly unknown[]): void {
+  #compareInputs(inputs: readonly unknown[]): void {
     if (inputs.some((it, at) => it !== this.#planInputs[at])) this.#invalidateSteps();
     this.#planInputs = inputs;
   }
@@ -192,7 +199,7 @@ export class Planner {
 
   /** Gives every shard a step in the next plan. */
   #invalidateSteps(): void {
-    this.#stepped.clear();
+    this.#recordAtLastStep.clear();
     this.#hosts.forgetUsed();
   }
 }

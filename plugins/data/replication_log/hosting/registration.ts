@@ -28,7 +28,7 @@ export class Registration {
   /** True once the records have listed this node. */
   #hasJoined = false;
   /** Set from the start of a change until the watch has had time to show it. */
-  #change: Promise<void> | undefined;
+  #changeInFlight: Promise<void> | undefined;
 
   constructor(log: LogContext, hosts: HostStates) {
     this.#log = log;
@@ -53,13 +53,16 @@ export class Registration {
     return channel.possibleHosts().some(isMissing) ? waitMs : 0;
   }
 
-  /** Adds this node to the hosts, or updates its place, unless it is listed. */
+  /**
+   * Adds this node to the hosts, or updates its _place_ (datacenter, rack and machine), unless it
+   * is listed so already.
+   */
   addSelf(): void {
     if (this.isListed) {
       this.#hasJoined = true;
       return;
     }
-    if (this.#change !== undefined) return;
+    if (this.#changeInFlight !== undefined) return;
     const neighbours = this.#hasJoined ? [] : this.#rebootedNeighbours();
     // A neighbour's link shows its machine, which may disprove the reboot, so wait for the links.
     // Reading a host's state starts its failure timeout, so all are read, not just the first.
@@ -83,7 +86,7 @@ export class Registration {
    * considers only the hosts that rank first for a shard that it leads in their place.
    */
   removeGoneHost(stateOf: (node: string) => HostState): void {
-    if (this.#change !== undefined || !this.#hosts.wasAnyGone) return;
+    if (this.#changeInFlight !== undefined || !this.#hosts.wasAnyGone) return;
     const { placers, records, signal, dependencies: { channel } } = this.#log;
     // The shard must be working, since a node that is cut off sees all others gone.
     const led = placers.filter((it) => it.shard.primary && it.health.problem === undefined);
@@ -127,9 +130,9 @@ export class Registration {
 
   /** Blocks further changes until this one has ended and the watch has had time to show it. */
   #trackChange(change: Promise<void>): void {
-    this.#change = change.catch((error) => this.#log.logFailedChange(error))
+    this.#changeInFlight = change.catch((error) => this.#log.logFailedChange(error))
       .then(() => this.#log.host.sleep(watchDelayMs, this.#log.signal)).catch(() => {})
-      .then(() => this.#change = undefined);
+      .then(() => this.#changeInFlight = undefined);
   }
 
   /**

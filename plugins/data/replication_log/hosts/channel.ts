@@ -1,4 +1,10 @@
-/** One-way messages between the hosts of replication logs. They may be lost, and senders repeat them. */
+/**
+ * One-way messages between the hosts of replication logs. They may be lost, and senders repeat
+ * them.
+ *
+ * Shard messages travel in batches. `sendBatch` sends one log's at once. `queueBatch` and `flush`
+ * put those of all logs for a host into one frame. `request` is the only call with an answer.
+ */
 import { messageTypes } from "@mycnet/protocols/frame";
 import {
   encodeHostBatch,

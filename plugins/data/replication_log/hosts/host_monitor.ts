@@ -2,7 +2,8 @@
  * The failure detector: tracks which logs other nodes are hosting right now. Its verdicts only
  * start failovers, and safety never depends on them.
  *
- * To keep idle traffic low, a host gets one of three levels of attention. Each includes the last:
+ * To keep idle traffic low, a host gets one of three levels of attention. Each implies those before
+ * it:
  * 1. _Tracked_: its last status is kept. This begins when it sends a status or placement asks for
  *    its state, and ends when it is neither of interest nor heard from.
  * 2. _Of interest_: placement has asked for its state within `interestMs`, so it is pinged.
@@ -229,7 +230,9 @@ export class HostMonitor implements Disposable {
     if (tracked !== undefined) tracked.heardMs = this.#dependencies.host.now();
   }
 
-  /** Tells the other hosts that this node's logs have changed, once for all that change together. */
+  /**
+   * Tells the other hosts that this node's logs have changed, once for all that change together.
+   */
   announce(): void {
     this.#status.isDiskShort = this.#isBelowReserve();
     this.#status.changed();

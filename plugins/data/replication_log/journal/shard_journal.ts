@@ -46,13 +46,14 @@ export class ShardJournal implements AsyncDisposable {
   readonly #format: { version: number };
   /** When each record in flight was appended, by `#runningMs`. */
   readonly #startedMs: number[] = [];
+  /** The size of the records in flight. */
   #waitingBytes = 0;
   /** The duration of the latest run of slow writes, in ms. */
   #slowMs = 0;
   /** When the latest write ended, by `#runningMs`. */
   #finishedMs = 0;
   /** The time of the last tick, by the host's clock and by `#runningMs`. */
-  #tickMs: number;
+  #lastTickMs: number;
   #runningAtTickMs = 0;
 
   private constructor(
@@ -65,7 +66,7 @@ export class ShardJournal implements AsyncDisposable {
     this.#host = host;
     this.#format = format;
     this.#onWritten = onWritten;
-    this.#tickMs = host.now();
+    this.#lastTickMs = host.now();
   }
 
   /** Opens a journal and replays it. @throws as {@linkcode Journal.open}; `format_too_new`. */
@@ -105,7 +106,10 @@ export class ShardJournal implements AsyncDisposable {
     return this.#startedMs.length > 0;
   }
 
-  /** The bytes that may still be added while earlier writes are in flight. */
+  /**
+   * The bytes that may still be added while earlier writes are in flight. The last write may exceed
+   * the room, which is then negative.
+   */
   get room(): number {
     return maxWaitingBytes / 4 - this.#waitingBytes;
   }
@@ -145,7 +149,7 @@ export class ShardJournal implements AsyncDisposable {
   /** Call this a few times a second. It also checks whether a full disk has room again. */
   tick(): void {
     this.#runningAtTickMs = this.#runningMs;
-    this.#tickMs = this.#host.now();
+    this.#lastTickMs = this.#host.now();
     this.segments.retryRoom();
   }
 
@@ -168,6 +172,6 @@ export class ShardJournal implements AsyncDisposable {
 
   /** A clock that stops while this process is paused. */
   get #runningMs(): number {
-    return this.#runningAtTickMs + Math.min(maxTickGapMs, this.#host.now() - this.#tickMs);
+    return this.#runningAtTickMs + Math.min(maxTickGapMs, this.#host.now() - this.#lastTickMs);
   }
 }

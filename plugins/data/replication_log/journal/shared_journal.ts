@@ -51,7 +51,9 @@ const segmentBytesPerShard = 8192;
 const maxSegmentBytes = 32 * 1024 * 1024;
 /** The summary of a log that joins is written in records of about this size. */
 const summaryPieceBytes = 4 * 1024 * 1024;
-/** A member is evicted once it holds up this many segments, if its checkpoint fails or is overdue. */
+/**
+ * A member is evicted once it holds up this many segments, if its checkpoint fails or is overdue.
+ */
 export const evictSegments: number = 3 * checkpointSegments;
 /**
  * A checkpoint is overdue after this long, in ms. Under load, even a prompt one spans many
@@ -212,8 +214,8 @@ export class SharedJournal implements AsyncDisposable {
 
   /**
    * Makes a log a member with a summary, which is durable once this resolves.
-   * @returns true if the journal has the log's earlier writes too. Otherwise they may be parked. Call
-   * {@linkcode unpark} after a checkpoint, and write nothing until then.
+   * @returns true if the journal has the log's earlier writes too. Otherwise they may be parked.
+   * Call {@linkcode unpark} after a checkpoint, and write nothing until then.
    * @throws `unavailable` if the disk is full. After any failure, call {@linkcode leave}.
    */
   async join(name: string, member: JournalMember, options: JoinOptions): Promise<boolean> {
@@ -229,7 +231,8 @@ export class SharedJournal implements AsyncDisposable {
       const mayBeParked = this.#unconfirmedUnparks.has(name) || await this.#isParked(name);
       // A parked file overrides the journal, so the journal's writes count only without one.
       const hasEarlierWrites = closed !== undefined && isContinued && !mayBeParked;
-      // The new summary discards the log's writes. Parking keeps them until its checkpoint is stored.
+      // The new summary discards the log's writes. Parking keeps them until its checkpoint is
+      // stored.
       if (closed !== undefined && !hasEarlierWrites) await this.#park(name);
       signal.throwIfAborted();
       const neededFrom = hasEarlierWrites ? closed.neededFrom : segments.segment;

@@ -7,6 +7,10 @@
  *
  * A node reports that it is stopping before it polls, so two that stop together cannot both
  * conclude that they are alone.
+ *
+ * Each round of `stay` ends the wait if no node has work. Otherwise the node stays until it has
+ * handed its data over, and after that only while both hold: a working node may be stopping too,
+ * and this node is needed. A deadline bounds all of this.
  */
 import { decode } from "@mycnet/protocols/codec";
 import { z } from "zod";
@@ -74,9 +78,11 @@ export class JointStop implements Disposable {
   readonly #owned = new DisposableStack();
   /** When each full node that is not linked again has gone, the earliest first. */
   readonly #departedMs = new Map<string, number>();
+  /** The other nodes' answers in the latest round. */
   #reports = new Map<string, StopReport>();
   /** When a node last failed to answer. A blocked node may not have seen its stop signal yet. */
-  #silenceMs = -Infinity;
+  #lastSilenceMs = -Infinity;
+  /** `closingPorts` is the part of a stop in which the node finishes its HTTP requests. */
   #phase: "running" | "stopping" | "closingPorts" = "running";
 
   constructor(dependencies: JointStopDependencies) {
@@ -95,7 +101,8 @@ export class JointStop implements Disposable {
    * Resolves when this node may stop: when no node has work, when that work does not need this
    * node, or at a deadline.
    * @param workMs how long a drain lets running work finish.
-   * @param moved resolves once this node has handed its data over. Until then it stays for any work.
+   * @param moved resolves once this node has handed its data over. Until then it stays for any
+   * work.
    */
   async stay(workMs: number, moved: Promise<unknown>): Promise<void> {
     const { host, identity, hosted, busy } = this.#dependencies;
@@ -114,15 +121,18 @@ export class JointStop implements Disposable {
       const reports = [ownBefore, this.ownReport(), ...this.#reports.values()];
       const working = reports.filter((it) => it.hasWork);
       if (working.length === 0) return;
+      // A node that is closing its ports has its whole drain still to come, and long work its
+      // hand-back. Either moves the deadline on, but only during the first `maxClosingMs`.
       const extendFromMs = Math.min(host.now(), sinceMs + maxClosingMs);
       if (working.some((it) => it.isClosingPorts)) deadlineMs = extendFromMs + drainMs;
       if (working.some((it) => it.hasLongWork)) {
         deadlineMs = Math.max(deadlineMs, extendFromMs + handBackMs);
       }
+      // Shards that have found no other host must take calls again, or the work could not finish.
       for (const log of hosted.values()) log.cancelMoves();
       if (!hasMoved) await raceTimeout(host, pollMs, finished, () => {});
       if (!hasMoved) continue;
-      if (!this.#mayStopToo(working, sinceMs) || !this.#isNeeded()) return;
+      if (!this.#isJointStop(working, sinceMs) || !this.#isNeeded()) return;
       await host.sleep(pollMs);
     }
   }
@@ -146,8 +156,8 @@ export class JointStop implements Disposable {
    * True if a working node is stopping, or may be about to get its signal. A node that keeps
    * running starts new work forever, so waiting for it would be useless.
    */
-  #mayStopToo(working: readonly StopReport[], sinceMs: number): boolean {
-    const waitedMs = this.#dependencies.host.now() - Math.max(sinceMs, this.#silenceMs);
+  #isJointStop(working: readonly StopReport[], sinceMs: number): boolean {
+    const waitedMs = this.#dependencies.host.now() - Math.max(sinceMs, this.#lastSilenceMs);
     return waitedMs < signalSpreadMs || working.some((it) => it.isStopping);
   }
 
@@ -179,7 +189,7 @@ export class JointStop implements Disposable {
         answerMs,
         answered,
         () => {
-          this.#silenceMs = host.now();
+          this.#lastSilenceMs = host.now();
           return this.#reports.get(id) ?? unheard;
         },
       );

@@ -7,8 +7,9 @@
  *
  * A log usually has one open _generation_, its set of shards. During a resharding it has two.
  *
- * `hosted` has one entry for each open generation, and `#logs` one for each log. Public methods
- * without a comment implement `ReplicationLog`, or call the command of the same name (commands/).
+ * `hosted` has one entry for each open generation, and `#logs` one for each log. Most public
+ * methods without a comment implement `ReplicationLog`, or call the command of the same name
+ * (commands/).
  */
 import { encode } from "@mycnet/protocols/codec";
 import { isAssembled } from "@mycnet/protocols/frame";

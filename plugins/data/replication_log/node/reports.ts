@@ -2,12 +2,13 @@
  * Health, holdings, metrics and admin routes of a node's replication logs.
  *
  * A _holding_ is something that a restart or a leave of this node has to wait for. Its `obstacle`
- * says why the wait makes no progress, and its `blocker` why the node cannot leave at all. The facts
- * come from each shard's _placer_, which decides where the shard is held and assesses its health.
+ * says why the wait makes no progress, and its `blocker` why the node cannot leave at all. The
+ * facts come from each shard's _placer_, which decides where the shard is held and assesses its
+ * health.
  *
  * A degraded report also says what it means for a deploy: `blocksDeploy` if this node defines a log
- * differently than it was created, `allowsDeploy` if a deploy may be the remedy, and otherwise
- * neither.
+ * differently than it was created, `allowsDeploy` if the problem is no reason to stop one, and
+ * otherwise neither.
  */
 import { isRunning } from "@mycnet/protocols/replication";
 import { z } from "zod";

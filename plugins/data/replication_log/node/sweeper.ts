@@ -58,6 +58,7 @@ interface DroppedLog {
 
 /** The garbage collector of old generations. */
 export class Sweeper implements Disposable {
+  /** The plugins' functions that delete their shards' states. */
   readonly erasers: Set<EraseStates> = new Set();
   /** For each log that was swept, the drop record that the sweep followed. */
   readonly swept: Map<string, DropRecord> = new Map();
@@ -67,6 +68,7 @@ export class Sweeper implements Disposable {
    * By record key: this node's role in the shards that are not open here, but list it as a member.
    */
   readonly #roles = new Map<string, "primary" | "backup">();
+  /** The current _pass_: its delay, and then its watch. Disposing of it cancels both. */
   #pass: DisposableStack | undefined;
   #isStopped = false;
 
@@ -107,7 +109,7 @@ export class Sweeper implements Disposable {
     pass.defer(() => this.#roles.clear());
     const { signal } = pass.adopt(new AbortController(), (it) => it.abort());
     const run = () =>
-      this.#watch(storage, signal).then(() => pass.dispose(), (error) => {
+      this.#watchAndSweep(storage, signal).then(() => pass.dispose(), (error) => {
         if (signal.aborted) return;
         this.#log.say("warn", "Could not delete dropped shards; retrying.", errorFields(error));
         this.restart();
@@ -120,7 +122,11 @@ export class Sweeper implements Disposable {
     this.#pass?.dispose();
   }
 
-  async #watch(storage: LogStorage, signal: AbortSignal): Promise<void> {
+  /**
+   * Follows the records of all logs, and sweeps the unused files that they show to be over. It
+   * returns when no unused file is left, so it goes on for a log that is merely no longer hosted.
+   */
+  async #watchAndSweep(storage: LogStorage, signal: AbortSignal): Promise<void> {
     const { coordination, hosted } = this.#dependencies;
     const isUsed = (file: JournalFile) =>
       hosted.values().some((it) =>
@@ -135,6 +141,7 @@ export class Sweeper implements Disposable {
       for (const { key, value } of entries) {
         const log = logOfKey(key);
         const hasUnusedFiles = value !== undefined && unused.values().some((it) => it.isOf(log));
+        // Undefined also for the keys that are no shard's record, such as a host's.
         const record = hasUnusedFiles ? decodeRecord(value) : undefined;
         this.#noteRole(key, record);
         if (record?.unrecorded && !registered.has(log)) {
@@ -168,8 +175,8 @@ export class Sweeper implements Disposable {
   }
 
   /**
-   * Lists this node as a host of a log whose records the coordination store has lost. The restore of
-   * a backup then waits for this node, whose files may have later data.
+   * Lists this node as a host of a log whose records the coordination store has lost. The restore
+   * of a backup then waits for this node, whose files may have later data.
    */
   async #registerAsHost(log: string, signal: AbortSignal): Promise<void> {
     const { coordination, node } = this.#dependencies;

@@ -127,7 +127,9 @@ export class ShardPlacer {
     this.schedule = new StepSchedule(shard);
   }
 
-  /** False until the first `refresh`. Before that, the copy does not know which epochs to refuse. */
+  /**
+   * False until the first `refresh`. Before that, the copy does not know which epochs to refuse.
+   */
   get hasSeenRecord(): boolean {
     return !this.#isFirstRefresh;
   }

@@ -119,8 +119,8 @@ export class ShardRecovery {
   }
 
   /**
-   * Creates a shard again whose only host went down before it answered anything. That host would have
-   * to change the record before it could answer, so it is safe even if it is merely cut off.
+   * Creates a shard again whose only host went down before it answered anything. That host would
+   * have to change the record before it could answer, so it is safe even if it is merely cut off.
    */
   planForUnused(
     view: PlacementView,

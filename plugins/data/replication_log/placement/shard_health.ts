@@ -6,6 +6,11 @@
  * still catching up.
  *
  * Failovers and restarts cause brief problems, so most are reported only after they have lasted.
+ *
+ * Each `review` updates three findings:
+ * - Availability: `problem`, and `isOutage` once that has lasted `shortAfterMs`.
+ * - Copies: `lacksCopies` at once, and `lastingLack` after `shortAfterMs`.
+ * - Speed: `lastingSlowdown`, once a learner has delayed writes for `stalledAfterMs`.
  */
 import {
   datacenterCount,
@@ -18,7 +23,9 @@ import {
 import type { Shard } from "../shard/shard.ts";
 import { lossRemedy, nodesOf } from "../records/status.ts";
 
-/** How long a state that an ordinary failover passes through may last before it is reported, in ms. */
+/**
+ * How long a state that an ordinary failover passes through may last before it is reported, in ms.
+ */
 export const stalledAfterMs = 10_000;
 /** How long a shard may be short of copies before health says so. A restart takes less, in ms. */
 const shortAfterMs = 20_000;
@@ -59,7 +66,7 @@ export class ShardHealth {
   readonly #outOfService = new ConditionTimer();
   #shortSinceMs: number | undefined;
   /** The commit position at the last review, if entries were waiting then. */
-  #waitingAt: number | undefined;
+  #waitingAtCommit: number | undefined;
 
   /** A shard counts as short of copies from `nowMs` until its members have been heard. */
   constructor(shard: Shard, nowMs: number, isDiskShort: (node: string) => boolean) {
@@ -88,7 +95,7 @@ export class ShardHealth {
     nowMs: number,
   ): void {
     const tooFew = shortage(view, record);
-    const stall = tooFew ?? this.#stall(view, record, running);
+    const stall = tooFew ?? this.#findStall(view, record, running);
     // A member reports too few copies at once. Any other stall must have lasted.
     if (record.members.some((it) => it.node === view.self)) this.problem ??= tooFew;
     if (this.#stalled.measure(stall !== undefined, nowMs) >= stalledAfterMs) this.problem ??= stall;
@@ -144,7 +151,7 @@ export class ShardHealth {
   }
 
   /** Describes a shard that has enough copies, but cannot commit. */
-  #stall(view: PlacementView, record: ShardRecord, running: string[]): string | undefined {
+  #findStall(view: PlacementView, record: ShardRecord, running: string[]): string | undefined {
     const isPrimary = record.members[0].node === view.self;
     // Only the primary knows which backups it waits for. Other hosts judge the primary alone.
     const awaited = isPrimary ? record.members : [record.members[0]];
@@ -156,8 +163,9 @@ export class ShardHealth {
     if (!isPrimary) return undefined;
     const { primary, copy: { commit, log } } = this.#shard;
     if (primary === undefined) return "its primary, this node, has not been able to start its term";
-    const isStuck = this.#waitingAt === commit;
-    this.#waitingAt = log.last > commit ? commit : undefined;
+    // Entries were waiting at the last review, and none has committed since.
+    const isStuck = this.#waitingAtCommit === commit;
+    this.#waitingAtCommit = log.last > commit ? commit : undefined;
     if (!isStuck) return undefined;
     return `its copies on ${nodesOf(record)} do not all acknowledge entries; check their disks`;
   }

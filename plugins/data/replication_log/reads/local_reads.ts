@@ -215,7 +215,8 @@ export class LocalReads implements Flushable, Disposable {
   /** All logs renew at the same moments, so that their questions share a message. */
   #renewLater(nowMs: number): void {
     const { host } = this.#dependencies;
-    // The next multiple of `renewMs`. A timer that fired up to 2 ms early must not get its own again.
+    // The next multiple of `renewMs`. A timer that fired up to 2 ms early must not get its own
+    // again.
     const nextMs = renewMs * Math.ceil((nowMs + 2) / renewMs);
     const renew = (): void => this.#renew();
     this.#renewal = withoutCallContext(() => host.after(Math.ceil(nextMs - nowMs), renew));

@@ -47,7 +47,9 @@ export class RecordBatch {
     this.#signal = signal;
   }
 
-  /** True if the write may be added. */
+  /**
+   * True if the write fits in this batch: within the limits, with a new key and the same fences.
+   */
   accepts({ key, fences }: RecordWrite): boolean {
     const { size } = this.#writes;
     // Each write compares its own key, and each fence is one more comparison.
@@ -80,7 +82,8 @@ export class RecordBatch {
     }
     try {
       const result = queued.length > 1 ? await this.#commitAll(queued) : undefined;
-      // The store does not say which comparison failed, so each write is then retried alone.
+      // `held` is true if all comparisons held. The store does not say which one failed, so
+      // otherwise each write is retried alone.
       if (result?.held) queued.forEach((it) => it.resolve(result));
       else await Promise.all(queued.map((it) => this.#commitOne(it)));
     } catch (error) {

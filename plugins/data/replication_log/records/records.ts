@@ -16,7 +16,7 @@
  * compare-and-set uses. A _version_ is inside a shard's record, and orders its records even across
  * a recovery. An _epoch_ numbers the terms of the shard's primaries.
  *
- * Public members without a comment implement `LayoutRoutes`, which describes them.
+ * Most public members without a comment implement `LayoutRoutes`, which describes them.
  */
 import { defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination/commands";
@@ -234,8 +234,9 @@ export class LogRecords implements LayoutRoutes {
   }
 
   /**
-   * True if the store may have lost a later record than this one. Versions and the store's revisions
-   * are comparable: a record written after a recovery has a version above it (see `versionAfter`).
+   * True if the store may have lost a later record than this one. Versions and the store's
+   * revisions are comparable: a record written after a recovery has a version above it (see
+   * `versionAfter`).
    */
   isUnconfirmed(record: ShardRecord): boolean {
     return record.restored === true || record.version < this.recovery;
@@ -398,7 +399,9 @@ export class LogRecords implements LayoutRoutes {
     return this.#writeDrop(drop, this.#fences, signal);
   }
 
-  /** Deletes the other records during the phase `deleting`, and ends it, unless another node does. */
+  /**
+   * Deletes the other records during the phase `deleting`, and ends it, unless another node does.
+   */
   async finishDrop(signal: AbortSignal): Promise<void> {
     const { generation } = this.#drop;
     const fences = this.#fences;

@@ -201,7 +201,9 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     for (const shard of this.shards) this.flushLater(shard);
   }
 
-  /** Resolves once a shard's state has applied the entries that it has delayed. @throws `closed`. */
+  /**
+   * Resolves once a shard's state has applied the entries that it has delayed. @throws `closed`.
+   */
   async applyDelayed(shard: Shard): Promise<void> {
     while (shard.isDelayed) {
       await orAborted(shard.afterDelay(), this.#stopped.signal);

@@ -4,6 +4,11 @@
  *
  * To batch many small changes, the state can _reserve_ room instead of appending. Its encoder is
  * then called once, at the next flush, and all reserved changes become one entry.
+ *
+ * A wait for `committed` goes through three stages. The waiters of one turn share an _unsealed_
+ * batch. At the flush, `seal` ties it to the last entry and to a new _round_ of messages to the
+ * backups. `settle` resolves it once that entry is applied and the backups have answered that
+ * round, which proves that this node was still the primary.
  */
 import type { ShardCopy, ShardLeader } from "@mycnet/protocols/replication";
 import { bindMethods, logLimits, MycnetError, type ShardPrimary } from "../../../../core/mod.ts";
@@ -52,9 +57,10 @@ export class Term implements ShardPrimary {
   readonly #ended = new AbortController();
   readonly #commits = new RoundWaiters();
   /** Encodes the reserved entry, if there is one. */
-  #encode: ((sequence: number) => Uint8Array) | undefined;
+  #encodeReserved: ((sequence: number) => Uint8Array) | undefined;
   #reservedBytes = 0;
-  #error: MycnetError | undefined;
+  /** Set once the term has ended. */
+  #endError: MycnetError | undefined;
 
   constructor(dependencies: TermDependencies) {
     this.#dependencies = dependencies;
@@ -73,7 +79,7 @@ export class Term implements ShardPrimary {
   get isIdle(): boolean {
     const { copy, hasWaitingReads } = this.#dependencies;
     const isAwaited = !this.#commits.isEmpty || hasWaitingReads();
-    return !isAwaited && this.#encode === undefined && copy.commit === copy.log.last;
+    return !isAwaited && this.#encodeReserved === undefined && copy.commit === copy.log.last;
   }
 
   append(entry: Uint8Array): number {
@@ -95,12 +101,13 @@ export class Term implements ShardPrimary {
   reserve(bytes: number, encode: (sequence: number) => Uint8Array): boolean {
     this.#checkOpen();
     if (bytes > maxReservedBytes) return false;
-    const joinsReserved = encode === this.#encode &&
+    // Changes share an entry only if they pass the same encoder.
+    const joinsReserved = encode === this.#encodeReserved &&
       this.#reservedBytes + bytes <= maxReservedBytes;
     if (!joinsReserved) this.appendReserved();
     this.#checkRoom(bytes);
     if (!joinsReserved) this.#dependencies.changed();
-    this.#encode = encode;
+    this.#encodeReserved = encode;
     this.#reservedBytes += bytes;
     return true;
   }
@@ -108,15 +115,15 @@ export class Term implements ShardPrimary {
   /** Appends the reserved entry, if there is one. Call it before the turn's entries are written. */
   appendReserved(): void {
     const { copy, leader } = this.#dependencies;
-    const encode = this.#encode;
-    this.#encode = undefined;
+    const encode = this.#encodeReserved;
+    this.#encodeReserved = undefined;
     this.#reservedBytes = 0;
     if (encode !== undefined) leader.append(encode(copy.log.last + 1));
   }
 
   /** Resolves once all entries so far are applied, and the backups have confirmed this term. */
   committed(): Promise<void> {
-    if (this.#error !== undefined) return Promise.reject(this.#error);
+    if (this.#endError !== undefined) return Promise.reject(this.#endError);
     const { unsealed } = this.#commits;
     if (unsealed !== undefined) return unsealed;
     this.#dependencies.changed();
@@ -124,7 +131,7 @@ export class Term implements ShardPrimary {
   }
 
   confirmed(): Promise<void> | undefined {
-    if (this.#error !== undefined) return Promise.reject(this.#error);
+    if (this.#endError !== undefined) return Promise.reject(this.#endError);
     return this.#dependencies.confirm();
   }
 
@@ -141,7 +148,7 @@ export class Term implements ShardPrimary {
   }
 
   requestNewerHost(): boolean {
-    return this.#error === undefined && this.#dependencies.requestNewerHost();
+    return this.#endError === undefined && this.#dependencies.requestNewerHost();
   }
 
   diskShortage(): string | undefined {
@@ -168,14 +175,14 @@ export class Term implements ShardPrimary {
     const error = new MycnetError("lease_lost", message, {
       remedy: "Retry on the shard's current primary.",
     });
-    this.#error = error;
-    this.#encode = undefined;
+    this.#endError = error;
+    this.#encodeReserved = undefined;
     this.#ended.abort(error);
     this.#commits.rejectAll(error);
   }
 
   #checkOpen(): void {
-    const error = this.#error ?? this.#dependencies.refusal();
+    const error = this.#endError ?? this.#dependencies.refusal();
     if (error !== undefined) throw error;
   }
 

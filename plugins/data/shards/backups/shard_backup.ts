@@ -9,6 +9,9 @@
  * 2. `release`, once all shards hold. The shard then goes on changing.
  * 3. `read`, repeatedly, for the cut's sessions in blocks.
  * 4. `endCut`, which frees the old rows that the cut has saved.
+ *
+ * Before that, `takesWrites` finds out which kind of hold is possible, by committing an empty
+ * change.
  */
 import { eventFloor } from "@mycnet/protocols/sessions";
 import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
@@ -84,7 +87,7 @@ export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
 
   async release(primary, input) {
     const { term } = primary;
-    const cut = cutOf(primary, input);
+    const cut = readableCutOf(primary, input);
     const hold = holds.get(primary);
     if (hold === undefined || hold.disposed) {
       throw new MycnetError("timeout", "a shard could not pause its writes for long enough");
@@ -107,7 +110,7 @@ export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
     await primary.term.copy.prefetchRange(input.after, blockSessions);
     await untilCommitted(primary, input);
     checkServing(primary);
-    return readBlock(primary, cutOf(primary, input), input.after);
+    return readBlock(primary, readableCutOf(primary, input), input.after);
   },
 
   endCut({ term, cut }, input) {
@@ -130,7 +133,7 @@ function* applyCommitted(
 ): Generator<Promise<null> | undefined> {
   let { after } = slotRows;
   while (true) {
-    const cut = cutOf(primary, input);
+    const cut = readableCutOf(primary, input);
     const { value: slot } = cut.scan({ after, before: slotRows.before }).next();
     if (slot === undefined) return;
     after = slot.key;
@@ -146,6 +149,7 @@ function untilCommitted({ cut, term }: Primary, id: Cut): Promise<null> | undefi
   return cut.inMemory?.is(id) ? undefined : term.answer(null);
 }
 
+/** Holds back the shard's later entries, until `release` or for at most `holdMs`. */
 function startHold(primary: Primary, holdMs: number): void {
   holds.get(primary)?.dispose();
   const hold = new DisposableStack();
@@ -162,13 +166,16 @@ function expireLater({ type, term, cut }: Primary, id: Cut): void {
 }
 
 /** @throws `conflict` unless the shard can still be read as of this cut. */
-function cutOf({ cut }: Primary, id: Cut): CutRows | MemoryCut {
+function readableCutOf({ cut }: Primary, id: Cut): CutRows | MemoryCut {
   const found = cut.inMemory?.is(id) ? cut.inMemory : cut;
   found.check(id);
   return found;
 }
 
-/** Reads the cut's next sessions, and then its idempotency results, up to the size of a block. */
+/**
+ * Reads the cut's next sessions, and then its idempotency results, up to the size of a block. The
+ * answer's `next` is the row to continue after, and is undefined for the last block.
+ */
 function readBlock(
   { type, term, runner }: Primary,
   cut: CutRows | MemoryCut,

@@ -12,6 +12,9 @@
  *
  * A subscriber must never see an event number twice. So the steps raise the shard's _event floor_,
  * above which new events are numbered, past the deleted sessions and the backup's own.
+ *
+ * Two more requests stand apart. `scan` reads states even from a closed shard, and `unpause` ends
+ * the pause in which a restore may leave a shard.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { restoreEventFloor } from "@mycnet/protocols/coordination";
@@ -42,7 +45,9 @@ const resultsWithoutOutbox: readonly RowRange[] = [
   { after: resultsStart, before: outboxStart },
   { after: outboxEnd, before: resultsEnd },
 ];
+/** The most sessions in a page of `scan`. */
 const pageRows = 1024;
+/** The size of a page of `scan`, and of a log entry of `load`. */
 const entryBytes = 1024 * 1024;
 /** How much a shard may load during a flush, so that the disk and the CPU work in parallel. */
 const loadedAheadBytes = 2 * entryBytes;
@@ -79,7 +84,7 @@ export const shardRestore: ShardHandlers<Primary, RestoreRequests> = {
   async clear(primary, { run, keptReceivers = [] }) {
     const { type, term, subscriptions } = primary;
     await untilIdle(primary);
-    const isCleared = phaseOf(primary, run) !== "closed"; // Then this request is a repeat.
+    const isCleared = phaseOfRun(primary, run) !== "closed"; // Then this request is a repeat.
     if (isCleared) return await term.answer(true);
     for (const part of term.parts) part.clear?.();
     const hadRows = deleteSomeRows(primary, keptReceivers);
@@ -98,7 +103,7 @@ export const shardRestore: ShardHandlers<Primary, RestoreRequests> = {
 
   async load(primary, { run, sessions, results }) {
     const { type, term } = primary;
-    if (phaseOf(primary, run) !== "loading") throw superseded();
+    if (phaseOfRun(primary, run) !== "loading") throw superseded();
     const all = results.map(resultRow);
     const usedEvents = eventFloor(term.read);
     for (const image of sessions) addSession(type, image, usedEvents, all, term.restore.eventFloor);
@@ -156,6 +161,7 @@ function deleteRecords({ term }: Primary): boolean {
   return rows.length > 0;
 }
 
+/** Changes the restore state in one entry with some rows, and restarts any repair. */
 function setState(primary: Primary, change: Partial<RestoreState>, ...rows: Row[]): void {
   // A shard that resharding has closed refuses for now. The resharding has lost its lock to this
   // restore, so the shard is about to open by itself.
@@ -164,7 +170,8 @@ function setState(primary: Primary, change: Partial<RestoreState>, ...rows: Row[
   primary.repair.restart();
 }
 
-function phaseOf({ term: { restore } }: Primary, run: number): RestoreState["phase"] {
+/** Returns the shard's phase. @throws `conflict` unless this run has closed the shard. */
+function phaseOfRun({ term: { restore } }: Primary, run: number): RestoreState["phase"] {
   if (restore.run !== run) throw superseded();
   return restore.phase;
 }
@@ -175,6 +182,7 @@ function superseded(): MycnetError {
   });
 }
 
+/** Waits until no key is locked, and all changes so far are committed. */
 async function untilIdle({ term, participant }: Primary): Promise<void> {
   if (term.restore.phase !== "open") participant.dropUnprepared("the shard is being restored");
   await term.beforeDeadline(term.locks.idle(), lockWaitMs, () => busy("a session"));

@@ -40,7 +40,9 @@ export interface RowWrite {
   readonly isNew?: boolean;
 }
 
-/** Which of an engine's rows share a stored row. It is part of the stored format. See bundles.ts. */
+/**
+ * Which of an engine's rows share a stored row. It is part of the stored format. See bundles.ts.
+ */
 export interface Bundling {
   /**
    * Matches the prefix that the keys of a bundle share. The rest of each key must be digits and
@@ -63,8 +65,8 @@ export interface ShardRows {
   /** Appends writes that commit together. @throws if the shard refuses them all. */
   write(rows: Iterable<RowWrite>, call?: CallResult): void;
   /**
-   * Brings a row into memory in the background, so that `get` need not block the event loop. Returns
-   * no promise if there is nothing to read. It never rejects: `get` reports the errors.
+   * Brings a row into memory in the background, so that `get` need not block the event loop.
+   * Returns no promise if there is nothing to read. It never rejects: `get` reports the errors.
    */
   prefetch?(key: string): Promise<unknown> | undefined;
   /** Like `prefetch`, for a `scan` of about `expected` rows after a key. */
@@ -149,7 +151,9 @@ export interface DamagedShard extends ShardRows {
 
 /** The logic of one shard. */
 export interface ShardEngine {
-  /** Runs a call from outside a transaction. It is answered once all writes so far are committed. */
+  /**
+   * Runs a call from outside a transaction. It is answered once all writes so far are committed.
+   */
   call(method: string, input: unknown, context: SessionCallContext): unknown;
   /**
    * Starts to read the rows that a call will need, unless they are in memory. The call waits for
@@ -192,7 +196,9 @@ export interface EngineDefinition<State = unknown> {
   readonly repair?: (shard: DamagedShard) => RepairSteps;
   /** Returns the version of this host's code. Default: that of the type, plus 1. */
   readonly version?: () => number;
-  /** The methods that add work, which are refused for lack of memory or disk space. Default: none. */
+  /**
+   * The methods that add work, which are refused for lack of memory or disk space. Default: none.
+   */
   readonly newWork?: readonly string[];
   /** Without it, transactions cannot call the type. */
   readonly transactions?: TransactionHandler<State>;

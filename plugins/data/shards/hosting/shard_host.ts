@@ -1,4 +1,10 @@
-/** All types whose shards a node hosts, and the features that have registered with them. */
+/**
+ * All types whose shards a node hosts, and the _features_, such as indexes and history, that have
+ * registered with them.
+ *
+ * It owns the databases that the types share, creates a `HostedType` for each type, passes requests
+ * for their data to request_server.ts, and sums up their health.
+ */
 import type { Principal } from "@mycnet/protocols/identity";
 import {
   type HealthReport,
@@ -45,7 +51,7 @@ export interface ShardHostDependencies
 /** A hosted type. Disposal moves its shards to other hosts. */
 export type Hosting = AsyncDisposable & ReadinessProbe;
 
-/** Hosts types. */
+/** The hosted types of one node. */
 export class ShardHost implements AsyncDisposable {
   readonly store: ShardDatabases;
   readonly features: FeatureRegistry = new FeatureRegistry();
@@ -53,6 +59,7 @@ export class ShardHost implements AsyncDisposable {
   readonly #hosted = new Map<HostedType, Hosting>();
   /** Answers a request for the data of this node's shards. */
   readonly answer: AnswerRequest;
+  /** Like `answer`, for this node's own reads, which need no encoding. */
   readonly readDirectly: ReadDirectly;
   /** True while the sessions plugin reports `health` under its own name, which programs rely on. */
   isReportedBySessions = false;
@@ -125,7 +132,9 @@ export class ShardHost implements AsyncDisposable {
     return this.#hosted.keys().find((it) => it.type.name === name);
   }
 
-  /** Deletes the stored shards of a type's generations before `generation`, and of cancelled ones. */
+  /**
+   * Deletes the stored shards of a type's generations before `generation`, and of cancelled ones.
+   */
   erase(type: string, generation: number, cancelled: readonly number[] = []): Promise<void> {
     return this.store.erase((name) => {
       const stored = parseGenerationName(name);

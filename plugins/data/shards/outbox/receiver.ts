@@ -81,7 +81,10 @@ export function receiverOf(
   throw missingPlugin(type, `${itemsOf(type)} need the ${type} plugin on this node`);
 }
 
-/** Returns the stored name of a destination, which has no slash. One type is implied if absent. */
+/**
+ * Returns the stored name of a destination, which has no slash: `<type>:<key>`, or only the key for
+ * `unnamedDestinationType`.
+ */
 export function formatDestination({ type, key }: Destination): string {
   return type === unnamedDestinationType ? key : `${type}:${encodeURIComponent(key)}`;
 }

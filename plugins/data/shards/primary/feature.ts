@@ -1,4 +1,12 @@
-/** The contract of a feature that registers with the shards of a node. The README has an example. */
+/**
+ * The contract of a _feature_, such as indexes or history, that registers with the shards of a
+ * node. The README has an example.
+ *
+ * A feature exists at three levels, each of which creates the next:
+ * 1. `ShardFeature`, once for the node. It has the handlers of the feature's requests.
+ * 2. `Hosted`, which its `host` returns for each hosted type.
+ * 3. `Part`, which that one's `lead` returns for each term as a shard's primary.
+ */
 import { MycnetError } from "../../../../core/mod.ts";
 import type { RunQuery } from "../queries/query_scheduler.ts";
 import type { ConfirmedCopy, RowFilter } from "../reads/copy_reader.ts";

@@ -117,7 +117,10 @@ export function checkReadable(primary: Primary): void {
   if (!primary.term.isDraining) checkServing(primary);
 }
 
-/** Waits until the committed rows have every change that was answered before. */
+/**
+ * Waits until the committed rows have every change that was answered before. For prepared
+ * transactions, it waits at most `outcomesMs`.
+ */
 export async function untilCurrent(primary: Primary): Promise<void> {
   const { type, term, participant } = primary;
   await raceTimeout<unknown>(type.host, outcomesMs, participant.outcomes.all(), () => {});
@@ -139,7 +142,7 @@ export async function lockKey({ term }: Primary, key: string): Promise<Disposabl
   const turn = term.locks.acquire(key);
   if (turn !== undefined) {
     await term.beforeDeadline(turn, lockWaitMs, () => {
-      turn.then(release);
+      turn.then(release); // The place in line cannot be given up, so the lock is passed on.
       return busy("the session");
     });
   }

@@ -28,7 +28,9 @@ import { ConcurrencyLimit } from "./concurrency_limit.ts";
 export const maxWaiting = 32_768;
 /** Beyond this many kinds, the least recently used one is forgotten, along with its limit. */
 const maxKinds = 1024;
-/** A query without progress for this long frees its slot, in ms. It may be waiting for a failover. */
+/**
+ * A query without progress for this long frees its slot, in ms. It may be waiting for a failover.
+ */
 const stalledMs = 1000;
 
 /** A query that asks for admission. */
@@ -89,7 +91,7 @@ export function tooManyQueries({ kind }: QueryRequest, outcome: string): CallErr
 export class QueryAdmission {
   readonly #host: Host;
   readonly #gates = new LruCache<Gate>(maxKinds);
-  readonly #waiters = new FairShareQuota(2 * maxWaiting);
+  readonly #waitingQuota = new FairShareQuota(2 * maxWaiting);
 
   constructor(host: Host) {
     this.#host = host;
@@ -102,6 +104,7 @@ export class QueryAdmission {
   async run<T>(request: QueryRequest, query: (admitted: AdmittedQuery) => Promise<T>): Promise<T> {
     const gate = this.#gateOf(request.kind);
     let leftMs = request.timeoutMs;
+    // For a query that waits, the slot that admits it counts it in `running`.
     if (gate.running < gate.limit.value) gate.running++;
     else leftMs -= await this.#waitForSlot(gate, request);
     using slot = new Slot(this.#host, gate, leftMs);
@@ -132,7 +135,7 @@ export class QueryAdmission {
   async #waitForSlot({ waiting }: Gate, request: QueryRequest): Promise<number> {
     const { caller, client, priority = "normal", timeoutMs, signal } = request;
     if (signal?.aborted) throw abortedError(signal);
-    if (!this.#waiters.take(caller)) throw tooManyQueries(request, "found no room to wait");
+    if (!this.#waitingQuota.take(caller)) throw tooManyQueries(request, "found no room to wait");
     const sinceMs = this.#host.now();
     const turn = Promise.withResolvers<void>();
     const place = waiting.add(turn.resolve, caller, priority, client);
@@ -149,13 +152,16 @@ export class QueryAdmission {
     try {
       await turn.promise;
     } finally {
-      this.#waiters.give(caller);
+      this.#waitingQuota.give(caller);
     }
     return Math.min(timeoutMs, Math.floor(this.#host.now() - sinceMs));
   }
 }
 
-/** A running query's place in `Gate.running`. Releasing it admits the next waiting queries. */
+/**
+ * A running query's place in `Gate.running`. Releasing it admits the next waiting queries. A query
+ * that stalls releases it early, and runs on without one.
+ */
 class Slot implements AdmittedQuery, Disposable {
   readonly leftMs: number;
   readonly #gate: Gate;

@@ -5,6 +5,9 @@
  * the acknowledged entries that matter to the read. A copy _declines_ a read that only the primary
  * can decide, and the caller then asks the primary. That is the case during a restore, a resharding
  * or a repair, and for a record that a prepared transaction changes.
+ *
+ * A read of one row uses `CopyReader` directly: note `id`, await `confirmRow`, and test `canRead`
+ * before reading. A request that reads many rows gets a `ConfirmedCopy`, which does those steps.
  */
 import { type CallError, notOwner } from "../../../../core/mod.ts";
 import type { ShardLayout } from "../../../shared/shards/layout.ts";
@@ -17,6 +20,7 @@ import { entriesWith, isRuntimeRow } from "./pending_entries.ts";
 
 /** The copy's condition, as derived from the runtime's own rows. */
 interface Status {
+  /** False while a restore, a resharding or a repair has closed the shard. */
   readonly isServing: boolean;
   readonly prepared: readonly PreparedWork[];
   /** The rows that the prepared transactions change. */
@@ -29,7 +33,7 @@ export class CopyReader {
   readonly copy: ShardCopy;
   readonly #local: LocalCopy;
   readonly #layout: ShardLayout | undefined;
-  #status: (() => Status) | undefined;
+  #memoizedStatus: (() => Status) | undefined;
 
   constructor(shard: number, copy: ShardCopy, local: LocalCopy, layout: ShardLayout | undefined) {
     this.shard = shard;
@@ -114,8 +118,8 @@ export class CopyReader {
 
   #currentStatus(): Status {
     this.copy.catchUp();
-    this.#status ??= this.derived(isRuntimeRow, () => this.#readStatus());
-    return this.#status();
+    this.#memoizedStatus ??= this.derived(isRuntimeRow, () => this.#readStatus());
+    return this.#memoizedStatus();
   }
 
   #readStatus(): Status {
@@ -192,6 +196,7 @@ export class ConfirmedCopy {
     if (!this.reader.canRead(this.#id)) throw this.reader.decline();
   }
 
+  /** Returns the filter for `confirm`. It records the entries that it lets pass in `#skipped`. */
   #skipping(waitsFor: RowFilter): EntryFilter {
     return entriesWith((rows) => {
       if (rows.some(waitsFor)) return true;

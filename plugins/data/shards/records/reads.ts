@@ -167,7 +167,7 @@ async function total(
   let total = 0;
   for await (const part of parts) {
     total += part;
-    // The database has done the work. The step only charges its time to the query.
+    // The database has counted this part already. The step charges that time to the query.
     await step(source.check, totalPartMs);
   }
   source.check();

@@ -35,6 +35,7 @@ import { reportLostRows, reportOutdatedRows } from "./lost_rows.ts";
 /** The repair pauses after this many steps, or once it has read or written this many bytes. */
 const sliceSteps = 256;
 const sliceBytes = 1024 * 1024;
+/** The pause after a failure, and between two checks for a restore, in ms. */
 const retryMs = 1000;
 /** The most lines in a report. The node's log has all of them. */
 const maxReportLines = 1000;
@@ -60,9 +61,10 @@ export class ShardRepair {
   readonly #parts: Parts;
   readonly #repairRecords: RepairRecords;
   readonly #rows: DamagedRows;
+  /** Why the latest attempt has failed. */
   #failure: string | undefined;
   #waitsForRestore = false;
-  #running: AbortController | undefined;
+  #currentRun: AbortController | undefined;
 
   constructor(parts: Parts, repairRecords: RepairRecords) {
     this.#parts = parts;
@@ -81,10 +83,10 @@ export class ShardRepair {
 
   /** Stops the repair, and starts it again unless a restore has closed the shard. */
   restart(): void {
-    this.#running?.abort();
+    this.#currentRun?.abort();
     if (this.#parts.term.restore.phase !== "open") return;
     const running = new AbortController();
-    this.#running = running;
+    this.#currentRun = running;
     void withoutCallContext(() => this.#run(running.signal));
   }
 
@@ -161,10 +163,12 @@ export class ShardRepair {
     }
   }
 
+  /** The steps of the repair: reporting what is lost, and then the type's own fixes. */
   *#repair(signal: AbortSignal): RepairSteps {
     const { type, term } = this.#parts;
     const rows = this.#rows;
     const lineage = term.primary.lineage!;
+    // The first attempt for this loss deletes the report of any earlier one.
     if (readRepairState(term.read)?.lineage !== lineage) {
       const wasEmpty = !rows.keys(allRows).some(() => true);
       yield* rows.deleteAll(reportRows);
@@ -177,6 +181,7 @@ export class ShardRepair {
     term.resume();
   }
 
+  /** Records the repair as done, which lets the shard serve. */
   #finish(): void {
     const { type, term, participant } = this.#parts;
     const lineage = term.primary.lineage!;

@@ -367,7 +367,9 @@ class ShardClient {
     }
   }
 
-  /** Asks other copies for the shards of an owner that cannot be reached. Some may get no answer. */
+  /**
+   * Asks other copies for the shards of an owner that cannot be reached. Some may get no answer.
+   */
   async #askStandIns(
     shards: readonly number[],
     requestFor: RequestFor,

@@ -17,6 +17,7 @@ export async function isRunning(engine: Coordination, run: number): Promise<bool
 
 /** The part of a listing that one shard is asked for. */
 export interface PageQuery {
+  /** Only the keys that start with `prefix` and follow `after` are listed. */
   readonly prefix: string;
   readonly after: string;
   /** The number of sessions to look at. */
@@ -28,7 +29,10 @@ export interface PageQuery {
   readonly stateVersion?: number;
   /** Returns only due, failing and parked timers, and only the sessions that have one. */
   readonly hasLateTimer: boolean;
-  /** Waits for prepared transactions first, which may have been answered already. */
+  /**
+   * True for a listing's first page, which waits for prepared transactions: they may have been
+   * answered already.
+   */
   readonly isFirst: boolean;
   /** True if a host of the type validates the states, and shows them to no program. */
   readonly isSchemaCheck?: boolean;
@@ -126,7 +130,10 @@ export interface RecordReads {
 
 /** The requests of a backup. */
 export interface BackupRequests {
-  /** Starts a cut, and holds back all later changes. Returns the ids of its transactions. */
+  /**
+   * Starts a _cut_, the point in time that a backup reads, and holds back all later changes.
+   * Returns the ids of the transactions that the cut has as prepared or decided.
+   */
   hold(input: Cut & { holdMs: number }): { prepared: string[]; decided: string[]; epoch?: number };
   /** Like `hold`, but writes nothing, and also returns its term. */
   holdInMemory(input: Cut & { holdMs: number }): ReturnType<this["hold"]>;
@@ -136,10 +143,11 @@ export interface BackupRequests {
   release(input: Cut): void;
   /** Reads the next block of a cut, which includes the `committed` prepared transactions. */
   read(input: Cut & { after: string; committed: string[] }): PackedBlock & { next?: string };
+  /** Frees the old rows that the cut has saved. */
   endCut(input: Cut): void;
 }
 
-/** The requests of a restore. */
+/** The requests of a restore. `run` is its lock's fencing token. See backups/shard_restore.ts. */
 export interface RestoreRequests {
   /** Stops serving, and waits for running handlers and transactions. */
   close(input: { run: number }): void;
@@ -149,9 +157,11 @@ export interface RestoreRequests {
   ): { rows: [string, Uint8Array][]; next?: string | undefined };
   /** Deletes some of a closed shard, except messages to `keptReceivers`. True once all is gone. */
   clear(input: { run: number; keptReceivers?: readonly string[] }): boolean;
+  /** Adds a block of the backup to a shard that has been cleared. */
   load(input: { run: number; sessions: SessionImage[]; results: ResultImage[] }): void;
   /** Serves again. An absent field leaves that setting as it is. */
   open(input: { run: number; isPaused?: boolean; lastEvent?: number }): void;
+  /** Ends the pause in which `open` has left the shard. */
   unpause(input: null): void;
 }
 

@@ -1,4 +1,11 @@
-/** The client of a type's shards. A feature declares each of its requests as a method of an interface. */
+/**
+ * The interfaces of the client of a type's shards, which client.ts implements.
+ *
+ * A feature declares each of its requests as a method of an interface, `Requests`. A `ShardAsker`
+ * gets an answer from each shard, and a `HostAsker` one from each host for all its shards. The
+ * `ask...` methods go to primaries or to named hosts, and the `read...` methods to any in-sync
+ * copy.
+ */
 import type { LogRoutes } from "../../../../core/mod.ts";
 import type { LayoutRoutes } from "../../../shared/shards/layout.ts";
 import type { AdmittedQuery } from "../queries/query_admission.ts";

@@ -65,7 +65,8 @@ export function groupOfRange({ after, before }: RowRange): string | undefined {
 const highUnit = /[\ud800-\uffff]/;
 
 /**
- * Returns a string that `<` orders by code point, by moving the surrogates above U+E000 to U+FFFF.
+ * Returns a string that `<` orders by code point. For that, the surrogates must sort after the
+ * characters from U+E000 to U+FFFF, so the two ranges swap places.
  */
 export function sortable(text: string): string {
   if (!highUnit.test(text)) return text;
@@ -176,7 +177,10 @@ export function sizeOfRow({ key, value }: Row): number {
   return rowOverheadBytes + key.length + (value?.length ?? 0);
 }
 
-/** Splits rows into groups that exceed `bytes` by at most one row. */
+/**
+ * Splits rows into batches that exceed `bytes` by at most one row. These are not the groups of
+ * `groupOfRow`.
+ */
 export function* groupRows<T extends Row>(rows: Iterable<T>, bytes: number): Generator<T[]> {
   let group: T[] = [];
   let size = 0;

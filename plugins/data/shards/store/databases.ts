@@ -208,7 +208,9 @@ export class ShardDatabases implements AsyncDisposable {
     return () => file.current();
   }
 
-  /** Starts the rewrite of the file for the state key, once for each file, and waits for its end. */
+  /**
+   * Starts the rewrite of the file for the state key, once for each file, and waits for its end.
+   */
   #whenRewritten(database: ShardDatabase): Promise<void> {
     if (this.#rewrite?.database !== database) {
       this.#rewrite = new KeyRewrite(database, this.#node.host.log, this.#node.databases);

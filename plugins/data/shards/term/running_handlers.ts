@@ -11,6 +11,9 @@
  *
  * _Repeatable_ work, which the next primary can simply run again, never waits that long. It also
  * delays a move only briefly if other work needs that move.
+ *
+ * The log calls `postpone` to ask whether a move must wait. A handler's runner calls `hold` before
+ * it starts, and then `limit` or `track`.
  */
 import {
   type CallContext,
@@ -94,7 +97,11 @@ export class RunningHandlers {
     this.#deadlines = deadlines;
   }
 
-  /** Waits for a handler, but no longer than its deadline or the term. */
+  /**
+   * Waits for a handler, but no longer than its deadline or the term.
+   * @param method the kind of handler.
+   * @param work the promise that this run has returned.
+   */
   limit<T>(key: string, method: Work, run: Run, work: Promise<T>): Promise<T> {
     const { promise, resolve, reject } = Promise.withResolvers<T>();
     const giveUp = (error: unknown): void => {
@@ -126,17 +133,18 @@ export class RunningHandlers {
     if (method.readOnly) this.#readers.delete(running);
     else this.#writers.delete(running);
     method.recentMs = Math.max(recentDecay * method.recentMs, this.#host.now() - sinceMs);
-    if (this.#writers.size === 0) this.#move?.retry();
+    if (this.#writers.size === 0) this.#pendingMove?.retry();
   };
 
   /** True while a move is pending. */
   get isMoving(): boolean {
-    return this.#move !== undefined;
+    return this.#pendingMove !== undefined;
   }
 
   /** Returns true if a move must wait for handlers. The log asks repeatedly while it is pending. */
   postpone(move: PendingMove): boolean {
     this.#pending = { move, askedMs: this.#host.now() };
+    // `awaitedMs` is how long other work has waited for this move.
     const neededForMs = move.awaitedMs ?? 0;
     if (neededForMs < graceMs) return this.#writers.size > 0;
     return [...this.#writers].some((it) => !it.method.isRepeatable);
@@ -153,7 +161,7 @@ export class RunningHandlers {
    * at most half of its spare time, so that it can still run here or on the next primary.
    */
   hold(method: Work, deadlineMs: number): Promise<void> | undefined {
-    const wait = this.#waitOf(method);
+    const wait = this.#chooseWait(method);
     if (wait === "none") return undefined;
     const spareMs = deadlineMs - method.recentMs;
     const waitMs = Math.min(wait === "long" ? maxHandlerMs : slowMs, spareMs / 2);
@@ -165,9 +173,10 @@ export class RunningHandlers {
         this.#waiters.delete(release);
         resolve();
       };
+      // Nothing reports that a move has lapsed, so a long wait polls for that.
       const recheck = (): void => {
         const leftMs = untilMs - this.#host.now();
-        const hasLostUrgency = wait === "long" && !this.#move?.isUrgent;
+        const hasLostUrgency = wait === "long" && !this.#pendingMove?.isUrgent;
         if (leftMs <= 0 || hasLostUrgency) return release();
         deadline = this.#deadlines.add(Math.min(leftMs, pendingMs), recheck);
       };
@@ -177,8 +186,8 @@ export class RunningHandlers {
   }
 
   /** Chooses how a new handler waits for a move, by the rules at the top of this file. */
-  #waitOf(method: Work): "none" | "brief" | "long" {
-    const move = this.#move;
+  #chooseWait(method: Work): "none" | "brief" | "long" {
+    const move = this.#pendingMove;
     if (move === undefined || method.isSynchronous) return "none";
     const [oldest] = this.#writers;
     const isBehindSlow = oldest !== undefined && this.#host.now() - oldest.sinceMs >= slowMs;
@@ -196,7 +205,7 @@ export class RunningHandlers {
   }
 
   /** The pending move, unless the log has stopped asking about it. */
-  get #move(): PendingMove | undefined {
+  get #pendingMove(): PendingMove | undefined {
     const pending = this.#pending;
     if (pending === undefined) return undefined;
     if (this.#host.now() - pending.askedMs < pendingMs) return pending.move;

@@ -47,6 +47,7 @@ class Subscriber {
   readonly session: string;
   #queue: { readonly sequence: number; readonly value: Uint8Array }[] = [];
   #bytes = 0;
+  /** Set once the stream has ended, with an error or without. */
   #end: { readonly error?: CallError | undefined } | undefined;
   #wake: (() => void) | undefined;
 
@@ -115,7 +116,10 @@ export class Subscriptions {
     return this.#subscribers.values().reduce((sum, it) => sum + it.size, 0);
   }
 
-  /** Returns a marker with the starting position, and then the session's events after it. */
+  /**
+   * Returns a marker with the starting position, and then the session's events after it.
+   * @param row the row to follow, if that is not the session's own, as for an engine.
+   */
   open(name: string, after: number | undefined, row?: FollowedRow): AsyncIterable<Item> {
     const key = row?.key ?? name;
     const subscriber = new Subscriber(`${this.#type}/${name}`);
@@ -123,10 +127,12 @@ export class Subscriptions {
     let isClosed = false;
     const start = async (): Promise<{ value?: Item }> => {
       isStarted = true;
+      // Wait for the earlier changes to commit, so that the marker's position includes their
+      // events.
       await this.#term.answer(undefined);
       if (this.#term.primary.signal.aborted) throw this.#term.notOwner(false);
       if (isClosed) return {};
-      const sequence = this.#add(key, after, subscriber);
+      const sequence = this.#replayAndRegister(key, after, subscriber);
       const feed = this.#feeds.getOrInsertComputed(key, () => this.#host.id());
       const hasEnded = await row?.hasEnded();
       if (!hasEnded) return { value: { sequence, marker: true, feed } };
@@ -181,7 +187,7 @@ export class Subscriptions {
    * Queues the retained events and registers the subscriber, atomically. Returns the marker's
    * position.
    */
-  #add(key: string, after: number | undefined, subscriber: Subscriber): number {
+  #replayAndRegister(key: string, after: number | undefined, subscriber: Subscriber): number {
     const { copy } = this.#term;
     const stored = copy.get(recordRow(key));
     const range = stored && decodeRecord(stored).events;

@@ -80,7 +80,9 @@ type StoredWork = [
   cause?: Cause,
 ];
 
-/** The prepared transactions of one term. Writes throw as `Term.append`, and change nothing then. */
+/**
+ * The prepared transactions of one term. Writes throw as `Term.append`, and change nothing then.
+ */
 export class PreparedStore {
   /** The decisions to commit that other shards may still need, by transaction id. */
   readonly decisions: Map<string, PreparedWork> = new Map();

@@ -22,6 +22,7 @@ interface Owner {
 export class ShardLocks {
   readonly #table = new LockTable();
   readonly #owners = new Map<string, Owner>();
+  /** How long recent transactions took from the end of their first wait to their own end. */
   readonly #durations = new RecentDurations();
   readonly #keys: KeyLocks;
   readonly #abort: (id: string, why: string) => void;
@@ -59,6 +60,7 @@ export class ShardLocks {
    */
   checkTimeLeft(id: string, method: string, key: string, leftMs: number, nowMs: number): void {
     const owner = this.#owners.get(id);
+    // Only a transaction's first wait is judged.
     if (owner === undefined || owner.waited !== undefined) return;
     const kind = kindOfWork(method, key);
     const refusal = this.#durations.refusal(kind, leftMs, nowMs);
@@ -97,6 +99,7 @@ export class ShardLocks {
   #queueForKey(id: string, key: string): boolean {
     const owner = this.#owners.get(id)!;
     const taken = (): void => {
+      // The transaction has been released during the wait, so the key goes to the next in line.
       if (this.#owners.get(id) !== owner) return this.#keys.release(key);
       owner.keys.add(key);
       owner.waiter?.resolve();

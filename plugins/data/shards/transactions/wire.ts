@@ -27,6 +27,7 @@ export const maxBranches = 4096;
 
 /** `<id> <leftMs> <number> <previous> <succeeded>`, and optionally a term id. */
 const headerPattern = /^(\S+) (\d{1,9}) (\d{1,9}) (\d{1,9}) (\d{1,9})(?: (\w+\.\d+))?$/;
+/** See `Control`. */
 const controlInput = z.tuple([
   z.enum(["prepare", "commit", "abort", "move", "decide", "forget", "await"]),
   z.string().max(maxShardXidLength),
@@ -69,7 +70,7 @@ export interface CallHeader {
   readonly term?: string | undefined;
 }
 
-/** Returns the id of a primary's term. */
+/** Returns the id of a primary's term, as `<lineage>.<epoch>`. */
 export function termId({ lineage = 0, epoch }: Pick<ShardPrimary, "epoch" | "lineage">): string {
   return `${lineage.toString(36)}.${epoch}`;
 }
@@ -79,7 +80,6 @@ export function lineageOf(term: string): string {
   return term.slice(0, term.indexOf("."));
 }
 
-/** Formats a header. */
 export function formatHeader(header: CallHeader): string {
   const { id, leftMs, number, previous, succeeded, term } = header;
   return `${id} ${Math.ceil(leftMs)} ${number} ${previous} ${succeeded}${term ? ` ${term}` : ""}`;

@@ -5,6 +5,9 @@
  *
  * A stored counter would instead need a read for each write, to tell a new row from an existing
  * one.
+ *
+ * For example, counting 600 rows caches ranges of 256, 256 and 88 rows. After a write into the
+ * second, the next count jumps over the first and the third, and reads only the second again.
  */
 import { groupOfRow, isBelow, type RowRange } from "../../rows/row_order.ts";
 
@@ -43,7 +46,7 @@ export class CountedRanges {
   readonly #rows: CountableRows;
   /** By group, least recently counted first. A group's ranges are in order, and do not overlap. */
   readonly #groups = new Map<string, CountedRange[]>();
-  #size = 0;
+  #rangeCount = 0;
 
   constructor(rows: CountableRows) {
     this.#rows = rows;
@@ -51,7 +54,7 @@ export class CountedRanges {
 
   /** Call this for each row that is written or deleted. */
   noteChange(key: string): void {
-    if (this.#size === 0) return;
+    if (this.#rangeCount === 0) return;
     const group = groupOfRow(key);
     const ranges = group === undefined ? undefined : this.#groups.get(group);
     if (ranges === undefined) return;
@@ -59,13 +62,13 @@ export class CountedRanges {
     const isCached = at < ranges.length && isBelow(ranges[at].after, key);
     if (!isCached) return;
     ranges.splice(at, 1);
-    this.#size--;
+    this.#rangeCount--;
     if (ranges.length === 0) this.#groups.delete(group!);
   }
 
   clear(): void {
     this.#groups.clear();
-    this.#size = 0;
+    this.#rangeCount = 0;
   }
 
   /**
@@ -93,7 +96,7 @@ export class CountedRanges {
         }
         // Read up to the next cached range, or else to the end.
         const read = next === undefined
-          ? this.#read({ after, before })
+          ? this.#countFirstRows({ after, before })
           : this.#readThrough(after, next.after);
         reads++;
         rows += read.rows;
@@ -111,7 +114,7 @@ export class CountedRanges {
   }
 
   /** Counts the first `rangeRows` rows of a range. */
-  #read(range: RowRange): PartialCount {
+  #countFirstRows(range: RowRange): PartialCount {
     let rows = 0;
     for (const row of this.#rows.scan(range)) {
       rows++;
@@ -120,9 +123,9 @@ export class CountedRanges {
     return { rows, last: undefined };
   }
 
-  /** Like `#read`, but includes the last key. */
+  /** Like `#countFirstRows`, for the keys after `after` up to and including `last`. */
   #readThrough(after: string, last: string): PartialCount {
-    const read = this.#read({ after, before: last });
+    const read = this.#countFirstRows({ after, before: last });
     if (read.last !== undefined) return read;
     return { rows: read.rows + (this.#rows.has(last) ? 1 : 0), last };
   }
@@ -140,16 +143,16 @@ export class CountedRanges {
     if (range.rows < minRangeRows) return;
     if (at > 0 && isBelow(range.after, ranges[at - 1].last)) return;
     if (at < ranges.length && isBelow(ranges[at].after, range.last)) return;
-    if (this.#size === maxRanges) this.#forgetOldestGroup();
-    if (this.#size === maxRanges) return;
+    if (this.#rangeCount === maxRanges) this.#forgetOldestGroup();
+    if (this.#rangeCount === maxRanges) return;
     ranges.splice(at, 0, range);
-    this.#size++;
+    this.#rangeCount++;
   }
 
   #forgetOldestGroup(): void {
     const oldest = this.#groups.keys().next().value;
     if (oldest === undefined) return;
-    this.#size -= this.#groups.get(oldest)!.length;
+    this.#rangeCount -= this.#groups.get(oldest)!.length;
     this.#groups.delete(oldest);
   }
 }

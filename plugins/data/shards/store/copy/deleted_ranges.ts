@@ -90,12 +90,14 @@ export class DeletedRanges {
   #add(group: string, added: DeletedRange): void {
     if (added.tombstones < minTombstones) return;
     const known = this.#groups.get(group) ?? [];
+    // The scan has only passed a known range, without extending it.
     if (known.includes(added)) return;
     const before = known.filter((it) => isBelow(it.last, added.first));
     const after = known.filter((it) => isBelow(added.last, it.first));
     this.#store(group, [...before, added, ...after]);
   }
 
+  /** Replaces a group's ranges. At a limit, its smallest range or the oldest group is forgotten. */
   #store(group: string, ranges: readonly DeletedRange[]): void {
     const kept = ranges.filter((it) => it.tombstones >= minTombstones);
     if (kept.length > maxRangesOfGroup) {

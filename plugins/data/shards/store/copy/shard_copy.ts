@@ -69,7 +69,9 @@ const snapshotEndRow = "s";
  * Forces a flush, to bound the work of a restart, which rebuilds a whole row from each difference.
  */
 const maxReplayBytes = 64 * 1024 * 1024;
-/** With this much unwritten data, changes wait for the flush, or are refused if it fails or hangs. */
+/**
+ * With this much unwritten data, changes wait for the flush, or are refused if it fails or hangs.
+ */
 const backlogBytes = 16 * 1024 * 1024;
 /**
  * With this much, all changes are refused. It allows for changes in flight, and those that cannot
@@ -238,8 +240,8 @@ export class ShardCopy implements Disposable {
   }
 
   /**
-   * Returns the value of a row, if it exists. That is a new view each time: compare it by its bytes,
-   * and copy it to keep it for long.
+   * Returns the value of a row, if it exists. That is a new view each time: compare it by its
+   * bytes, and copy it to keep it for long.
    */
   get(key: string): Uint8Array | undefined {
     const unwritten = this.#unwritten(key);

@@ -4,6 +4,10 @@
  * Before a row first changes after the cut, its old value is saved as another row (copy-on-write).
  * A _marker_ row says which cut is active. All these rows are replicated like any other, so they
  * need no memory and survive a failover.
+ *
+ * For example, row `k` is 1 at the cut, and is then set to 2 and 3. The first write also saves 1 as
+ * `<prefix>k`, and the second saves nothing. `scan` lays the saved rows over the present ones, and
+ * so gives 1. A cut is named by its backup's `run` and `attempt`.
  */
 import { hashText } from "@mycnet/protocols/balancing";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -18,7 +22,7 @@ const markerRow = "b";
 const savedRows: RowRange = { after: "b", before: "c" };
 /** The rows that a backup reads: records, events, idempotency keys and prepared transactions. */
 const rowsOfCut = /^["eit]/;
-/** The saved value of a row that did not exist. No row has this value. */
+/** The saved value of a row that did not exist. No encoded row is this one byte. */
 const absent = Uint8Array.of(0xc1);
 /** How often a shard checks that its backup is still running, in ms. */
 const checkMs = 10_000;
@@ -79,14 +83,14 @@ export class CutRows {
       throw new MycnetError("unavailable", "a later backup has started");
     }
     const { lineage } = this.#term.primary;
-    this.#store({ run, attempt, lineage });
+    this.#writeMarker({ run, attempt, lineage });
     this.#filter = new Uint8Array(filterBytes);
   }
 
   /** @throws `conflict` unless this cut can be read. */
   check(cut: Cut): void {
     const { lineage, shard } = this.#term.primary;
-    const marker = this.#markerOf(cut);
+    const marker = this.#activeMarkerOf(cut);
     if (marker !== undefined && marker.lineage === lineage) return;
     const message =
       `shard ${shard} of "${this.#type.name}" no longer has the backup's point in time`;
@@ -95,8 +99,8 @@ export class CutRows {
 
   /** Ends a cut, and deletes its saved rows in the background. */
   end(cut: Cut): void {
-    const marker = this.#markerOf(cut);
-    if (marker !== undefined) this.#store({ ...marker, hasEnded: true });
+    const marker = this.#activeMarkerOf(cut);
+    if (marker !== undefined) this.#writeMarker({ ...marker, hasEnded: true });
   }
 
   /** Sets the value that a row has in the cut. */
@@ -118,14 +122,14 @@ export class CutRows {
     return overlay(copy.scan({ after, before }), saved);
   }
 
-  #markerOf({ run, attempt }: Cut): Marker | undefined {
+  #activeMarkerOf({ run, attempt }: Cut): Marker | undefined {
     const marker = this.#marker;
     return marker?.run === run && marker.attempt === attempt && !marker.hasEnded
       ? marker
       : undefined;
   }
 
-  #store(marker: Marker | undefined): void {
+  #writeMarker(marker: Marker | undefined): void {
     this.#term.write([{ key: markerRow, value: marker && encode(marker), due: 0 }]);
     this.#adopt(marker);
   }
@@ -146,10 +150,11 @@ export class CutRows {
   }
 
   #updateWriteHook(): void {
-    this.#term.hooks.saveForCut = this.#isSaving || this.#inMemory ? this.#save : undefined;
+    this.#term.hooks.saveForCut = this.#isSaving || this.#inMemory ? this.#saveOld : undefined;
   }
 
-  readonly #save = (key: string): void => {
+  /** The write hook: saves a row's value, if this is its first change since the cut. */
+  readonly #saveOld = (key: string): void => {
     const { read } = this.#term;
     if (!rowsOfCut.test(key)) return;
     this.#inMemory?.save(key);
@@ -163,6 +168,7 @@ export class CutRows {
     return this.#filter === undefined || hasBit(this.#filter, filterBitOf(key));
   }
 
+  /** False once the term has ended or the marker was replaced, which ends that marker's loop. */
   #isCurrent(marker: Marker): boolean {
     return this.#marker === marker && this.#term.isOpen;
   }
@@ -191,7 +197,7 @@ export class CutRows {
         await term.pause();
         if (!this.#isCurrent(marker)) return;
         const hadRows = term.deleteSome(savedRows);
-        if (!hadRows) this.#store(undefined);
+        if (!hadRows) this.#writeMarker(undefined);
         hasFailed = false;
       } catch {
         hasFailed = true; // Health reports why the shard takes no changes.

@@ -56,6 +56,7 @@ export function unlessDamaged<T>(read: () => T): T | undefined {
 /** An open database with the tables of the store. */
 export class ShardDatabase implements AsyncDisposable {
   readonly file: BackgroundDatabase & Partial<Shrinkable>;
+  /** Encrypts new rows. Undefined if they are stored as they are. */
   readonly sealer: Sealer | undefined;
   /** Decrypts rows, also while encryption is being turned off. */
   readonly opener: Pick<Sealer, "open"> | undefined;
@@ -81,6 +82,7 @@ export class ShardDatabase implements AsyncDisposable {
     this.keyId = sealer?.keyId ?? "";
     const version = versionOf(file.database);
     checkFormat(fileName, file.path, version);
+    // Version 0 is a new, empty file.
     if (version === 0) this.changeSchema(schema.base + schema.checksums + schema.trees);
   }
 
@@ -187,7 +189,7 @@ export function openOnDisk(
   name: string = fileName,
   cacheBytes?: number,
 ): ShardDatabase {
-  const file = databases.openInBackground?.(name) ?? writtenInline(databases.open(name));
+  const file = databases.openInBackground?.(name) ?? withInlineWrites(databases.open(name));
   try {
     const database = new ShardDatabase(file, databases.sealer, cacheBytes);
     if (isSchemaIntact(file.database)) return database;
@@ -203,12 +205,12 @@ export function openInMemory(cacheBytes?: number): ShardDatabase {
   const database = new DatabaseSync(":memory:");
   database.exec("PRAGMA temp_store=MEMORY; PRAGMA auto_vacuum=INCREMENTAL");
   const close = (): void => database.close();
-  const file = writtenInline({ database, path: ":memory:", [Symbol.dispose]: close });
+  const file = withInlineWrites({ database, path: ":memory:", [Symbol.dispose]: close });
   return new ShardDatabase(file, undefined, cacheBytes);
 }
 
 /** Adapts a database that has no worker thread. Its writes block the event loop. */
-function writtenInline(opened: OpenedDatabase): BackgroundDatabase {
+function withInlineWrites(opened: OpenedDatabase): BackgroundDatabase {
   const { database, path } = opened;
   const run = ({ sql, width, values }: SqlBatch): void => {
     if (values.length === 0) return;

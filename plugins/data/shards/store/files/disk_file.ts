@@ -4,6 +4,11 @@
  * It opens the file, has an older format converted, and _scrubs_ it daily: it reads every row to
  * find damage early. When damage is found, it closes all shards, copies the intact rows to a new
  * file, and swaps the files. The replication log then rebuilds the damaged shards.
+ *
+ * The states, and what `current` does in each:
+ * - Converting (`conversion` is not done): it throws.
+ * - In use: it returns the database, and the scrub runs.
+ * - Damaged (`problem` is set): it throws, until a repair has opened the new file.
  */
 import {
   backOff,
@@ -174,6 +179,7 @@ export class DiskFile implements AsyncDisposable {
       await this.#database[Symbol.asyncDispose]();
       this.#database = undefined;
     }
+    // The first of two renames. `#open` does the second, which puts the rebuilt file in its place.
     if (databases.exists(fileName)) databases.rename(fileName, damagedName);
     this.#open();
     const fields = { damage, kept: damagedName, shards };

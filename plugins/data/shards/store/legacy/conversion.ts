@@ -65,6 +65,7 @@ export class Conversion {
   readonly #database: ShardDatabase;
   readonly #dependencies: ConversionDependencies;
   readonly #signal: AbortSignal;
+  /** Runs the attempts and `erase` one at a time. */
   readonly #turns = new SerialQueue(64, "operations are waiting for the conversion of sessions.db");
   /** The room that a shard's tree needs, by its label, so that a retry need not read the rows. */
   readonly #neededBytes = new Map<string, number>();
@@ -132,7 +133,7 @@ export class Conversion {
     for (const shard of left) {
       const table = new PlainTable(shard);
       const { tree } = rowsOf(shard);
-      if (!tree.isComplete) await this.#makeRoom(shard, table, tree);
+      if (!tree.isComplete) await this.#resetTreeAndCheckRoom(shard, table, tree);
       this.problem = undefined;
       if (host.now() >= nextProgressMs) {
         nextProgressMs = host.now() + progressEveryMs;
@@ -149,6 +150,7 @@ export class Conversion {
     converted();
   }
 
+  /** Adds the SQL tables that a file of an older release lacks. */
   #completeSchema(): void {
     const database = this.#database;
     const parts = schemaPartsOf(database.file.database);
@@ -157,10 +159,14 @@ export class Conversion {
   }
 
   /**
-   * Checks that the disk can hold a shard twice, since the table keeps its rows until the tree is
-   * done.
+   * Deletes an unfinished tree, and checks that the disk can hold the shard twice, since the table
+   * keeps its rows until the tree is done.
    */
-  async #makeRoom(shard: ShardSql, table: PlainTable, tree: StoredTree): Promise<void> {
+  async #resetTreeAndCheckRoom(
+    shard: ShardSql,
+    table: PlainTable,
+    tree: StoredTree,
+  ): Promise<void> {
     // An earlier release may have changed the table since it copied these rows.
     if (tree.version.sstables.length > 0) await tree.erase();
     if (!table.hasRows()) return;
@@ -190,6 +196,7 @@ export class Conversion {
   async #copy(shard: ShardSql, table: PlainTable, tree: StoredTree): Promise<void> {
     try {
       for (let page = table.page(""); page !== undefined; page = table.page(page.last)) {
+        // Stop if the disk has reached its reserve meanwhile.
         this.#checkRoom(shard, 0);
         await tree.write(page.rows, { isComplete: false });
         await this.#pause();
@@ -209,6 +216,7 @@ export class Conversion {
     }
   }
 
+  /** Lets other work run, and reports that the node's start is making progress. */
   #pause(): Promise<void> {
     const { host } = this.#dependencies;
     host.emit(startProgressed, undefined);

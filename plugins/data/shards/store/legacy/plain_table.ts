@@ -1,6 +1,7 @@
 /**
  * Reads and deletes one shard's rows in the table `rows`, which is the layout of releases 3 and 4.
- * Each row has a checksum under the same key in a second table, so a row that has vanished is noticed.
+ * Each row has a checksum under the same key in a second table, so a row that has vanished is
+ * noticed.
  */
 import type { SqlValue } from "../../../../../core/mod.ts";
 import { checksumOf, type StoredRow } from "../database/checksums.ts";
@@ -113,6 +114,7 @@ export class PlainTable {
     const dues = numbersOf(page.dues);
     const sums = numbersOf(page.sums);
     const inline = page.inline as Uint8Array ?? new Uint8Array();
+    // One digit for each row: 1 if its value is encrypted.
     const seals = `${page.sealed}`;
     let start = 0;
     for (const [at, key] of `${page.keys}`.split("\n").entries()) {

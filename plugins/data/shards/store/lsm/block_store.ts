@@ -42,7 +42,9 @@ interface Lookup {
 /** Reads blocks by their ids. */
 export class BlockStore {
   readonly database: ShardDatabase;
-  /** The indexes take about 1% of the rows' size. With these in memory, a lookup reads one block. */
+  /**
+   * The indexes take about 1% of the rows' size. With these in memory, a lookup reads one block.
+   */
   readonly indexes: BlockCache;
   /** The blocks that were last read on the event loop, such as the heads of queues. */
   readonly blocks: BlockCache;
@@ -50,6 +52,7 @@ export class BlockStore {
   readonly #loans = new Semaphore(maxLoans);
   #lastId: number | undefined;
   readonly #lookups: Lookup[] = [];
+  /** True while `#readLookups` is scheduled or runs. */
   #isReading = false;
 
   constructor(database: ShardDatabase) {

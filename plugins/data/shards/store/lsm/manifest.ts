@@ -84,7 +84,7 @@ export class Manifest {
   }
 }
 
-/** Returns a digest after these entries were added or removed. */
+/** Returns a digest after these entries were added or removed. With XOR, both are the same step. */
 export function digestOf(digest: number, changed: readonly ManifestEntry[]): number {
   return changed.reduce((sum, it) => sum ^ checksumOf(it.id, encodeSummary(it.summary)), digest);
 }

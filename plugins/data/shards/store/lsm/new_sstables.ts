@@ -3,6 +3,10 @@
  * being decoded. A tree's keys are divided into ranges, its _partitions_, each named by its first
  * possible key, `low`. An SSTable never spans two, so the rows are cut at their bounds. An SSTable
  * with a new `low` starts a new partition.
+ *
+ * A flush sorts its rows into one run (`oneRun`), cuts that by partition (`byPartition`), and
+ * builds each part (`buildForPartition`). A `maxBytes` of Infinity means that the rows must stay in
+ * one partition, because older SSTables of it may have the same keys or a split follows.
  */
 import { hashText } from "@mycnet/protocols/balancing";
 import { encodeUtf8 } from "@mycnet/protocols/utf8";
@@ -33,6 +37,7 @@ export function buildFlush(
   return built;
 }
 
+/** False if the Bloom filters show that no SSTable has a key. */
 function mayHave(tree: LsmTree, key: string): boolean {
   const hash = hashText(key);
   return tree.partitions[tree.partitionAt(key)].sstables.some((it) => it.mayHave(hash));

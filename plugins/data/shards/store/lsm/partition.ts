@@ -92,11 +92,12 @@ export class Partition {
   }
 
   /**
-   * Returns how many of the newest SSTables should be merged now.
+   * Returns how many of the newest SSTables should be merged now, or 0 if no merge is due.
    * @param isReadByKey true if the shard's records are seldom scanned.
    */
   dueMerge(isReadByKey: boolean): number {
     const all = this.sstables.length;
+    // Only records are read by key. The partitions of other rows are scanned in any shard.
     const use = isReadByKey && this.order < endOfRecords ? "readByKey" : "scanned";
     if (this.#hasMuchGarbage || all >= maxSstables[use]) return all;
     const { count, bytes } = this.#tier;
@@ -170,10 +171,11 @@ function layersOf(sstables: readonly Sstable[]): Layers {
 /** True if the base has been written over once or twice, or replaced by much smaller rows. */
 function hasManyOldVersions(sstables: readonly Sstable[], { base, overlapping }: Layers): boolean {
   if (base.bytes + overlapping.bytes < 2 * minGarbageBytes) return false;
-  const isRewritten = overlapping.bytes >= allowanceOf(sstables) * base.bytes;
+  const isRewritten = overlapping.bytes >= mergeRatioOf(sstables) * base.bytes;
   return isRewritten || hasShrunk(sstables, base.rows);
 }
 
+/** True if there are tombstones for a quarter of the base's rows, or `maxDeletions` of them. */
 function hasManyDeletions({ deletions, base }: Layers): boolean {
   return deletions > 0 && deletions >= Math.min(maxDeletions, base.rows / 4);
 }
@@ -183,7 +185,7 @@ function hasManyDeletions({ deletions, base }: Layers): boolean {
  * pseudo-random number from 1 to 2, or uniform updates would make all partitions due at the same
  * moment.
  */
-function allowanceOf(sstables: readonly Sstable[]): number {
+function mergeRatioOf(sstables: readonly Sstable[]): number {
   return 1 + score(sstables.at(-1)?.id ?? 0, 0) / 2 ** 32;
 }
 

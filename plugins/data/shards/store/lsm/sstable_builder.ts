@@ -62,7 +62,7 @@ export class SstableBuilder {
 
   /** Adds the row at a cursor. Its block must not change before `finish`. */
   add(row: RowCursor): void {
-    this.#append(row);
+    this.#appendToBlock(row);
     const rowBytes = row.end - row.start;
     this.bytes += rowBytes;
     if (rowBytes > this.#largestRowBytes) this.#largestRowBytes = rowBytes;
@@ -82,8 +82,9 @@ export class SstableBuilder {
     const first = RowCursor.over(this.#blocks[0].bytes);
     first.next();
     const last = decodeUtf8(this.#blocks.at(-1)!.lastKey);
+    // The keys of the rows with a due time follow in blocks of their own, sorted by that time.
     const dueRows = RowCursor.over(encodeRows(this.#dueRows.sort((a, b) => a.due - b.due)));
-    while (dueRows.next()) this.#append(dueRows);
+    while (dueRows.next()) this.#appendToBlock(dueRows);
     this.#endBlock();
     const index = encodeIndex(this.#blocks, this.#hashes.concat(this.#groupHashes));
     const summary = {
@@ -112,13 +113,15 @@ export class SstableBuilder {
     if (hash !== this.#groupHashes.at(-1)) this.#groupHashes.push(hash);
   }
 
-  #append({ block, start, end, keyStart, keyEnd }: RowCursor): void {
+  #appendToBlock({ block, start, end, keyStart, keyEnd }: RowCursor): void {
     const rowBytes = end - start;
     const usedBytes = this.#end - this.#start;
     const mayOverflow = usedBytes < minBlockBytes && rowBytes <= blockBytes;
     if (usedBytes + rowBytes > blockBytes && !mayOverflow) this.#endBlock();
+    // A block must lie in one slab, so a new one reserves the most that it can grow to.
     if (this.#end === this.#start) this.#reserve(Math.max(rowBytes, minBlockBytes + blockBytes));
     const run = this.#run;
+    // A row that does not directly follow the run in the same source starts a new run.
     if (block !== run.source || start !== run.end) {
       this.#copyRun();
       run.source = block;

@@ -111,7 +111,9 @@ export class StoredTree {
     return pageOf(partition, await this.#store.fetchAll(blockIdsOf(partition.sstables)), after);
   }
 
-  /** Like `page`, but may run beside writes. It also returns undefined if a merge has interfered. */
+  /**
+   * Like `page`, but may run beside writes. It also returns undefined if a merge has interfered.
+   */
   async tryPage(after: string): Promise<RowPage | undefined> {
     const partition = this.#partitionAfter(after);
     if (partition === undefined) return undefined;

@@ -117,6 +117,7 @@ export class LsmTree {
     // The rows may reach into the next partition.
     for (const { sstables, bytes } of this.partitions.slice(first, last + 1)) {
       const mostRows = Math.max(...sstables.map((it) => it.summary.rows));
+      // The same share of each SSTable is read, such that the largest one gives about `rows` rows.
       const share = Math.min(rows / mostRows, maxPrefetchBytes / bytes);
       const haveMore = await Promise.all(sstables.map((it) => it.prefetch(start, end, share)));
       if (haveMore.includes(true)) return;

@@ -6,6 +6,11 @@
  * Each write updates the cache, so it is never stale. It approximates LRU with two generations. A
  * group that is read moves to the young one. When that has taken half of the host's budget, the old
  * generation is dropped and the young one becomes old.
+ *
+ * A row's key splits like this, and each part selects one level of the cache:
+ * - Its first `familyLength` characters: a `GroupFamily` of the copy's `KeyCache`.
+ * - Up to `groupLength`: the group's _name_ within that family.
+ * - The rest: the key within the group's content.
  */
 import type { Row } from "@mycnet/protocols/sessions";
 import {

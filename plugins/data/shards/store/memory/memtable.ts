@@ -4,6 +4,9 @@
  * It is a hash map, and sorts keys only when a scan needs them. A restore delivers rows as encoded
  * blocks (replication/bulk_entry.ts). Those stay encoded, so that a flush can store them as they
  * are, unless a write or a scan needs their rows.
+ *
+ * Two sorted lists of keys are built on first use and then kept current: one for each _group_, the
+ * rows that share a prefix in an index, and one of the _records_, the main rows of sessions.
  */
 import type { Row } from "@mycnet/protocols/sessions";
 import { findInBlock, RowCursor, searchKey } from "../lsm/block.ts";
@@ -39,7 +42,7 @@ export class Memtable {
   /** The keys of each group. It exists once a group has been read, so backups never pay for it. */
   #groups: Map<string, GroupKeys> | undefined;
   /** The keys of the records, once they have been scanned. A listing scans them for each page. */
-  #records: GroupKeys | undefined;
+  #sortedRecords: GroupKeys | undefined;
 
   /** The estimated memory that it takes. */
   get bytes(): number {
@@ -65,7 +68,7 @@ export class Memtable {
     const isNew = this.#rows.set(row);
     if (!isNew) return;
     if (this.#groups !== undefined) this.#addToGroup(row.key);
-    if (this.#records !== undefined) this.#addRecord(row.key);
+    if (this.#sortedRecords !== undefined) this.#addRecord(row.key);
   }
 
   /** Adds sorted rows without tombstones. */
@@ -149,15 +152,15 @@ export class Memtable {
   }
 
   #recordKeys(): GroupKeys {
-    if (this.#records === undefined) {
-      this.#records = new GroupKeys();
+    if (this.#sortedRecords === undefined) {
+      this.#sortedRecords = new GroupKeys();
       for (const key of this.#rows.keys()) this.#addRecord(key);
     }
-    return this.#records;
+    return this.#sortedRecords;
   }
 
   #addRecord(key: string): void {
-    if (key.startsWith(recordMark)) this.#records!.add(key);
+    if (key.startsWith(recordMark)) this.#sortedRecords!.add(key);
   }
 
   #addToGroup(key: string): void {

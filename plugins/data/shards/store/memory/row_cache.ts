@@ -1,9 +1,10 @@
 /**
  * The stored rows that a host keeps in memory, for all its shards.
  *
- * It is a circular log with a lossy index, as in MICA (Lim et al., NSDI 2014). New entries overwrite
- * the oldest, and an old one that is used moves to the front. Both parts are typed arrays, so the
- * garbage collector has no work with them, and keys that collide cannot slow a lookup.
+ * It is a circular log with a lossy index, as in MICA (Lim et al., NSDI 2014). New entries
+ * overwrite the oldest, and an old one that is used moves to the front. Both parts are typed
+ * arrays, so the garbage collector has no work with them, and keys that collide cannot slow a
+ * lookup.
  *
  *     entry = owner:i32 keyLength:i32 valueLength:i32 key:utf16 value padding
  *

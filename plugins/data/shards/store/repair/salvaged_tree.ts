@@ -21,6 +21,7 @@ import { allRows, groupRows, type RowRange } from "../../rows/row_order.ts";
 import { outdatedNote, unnamedRows, unreadableNote } from "./loss_rows.ts";
 
 const writeBytes = 1024 * 1024;
+/** Finds a shard's next row block by its tag, without the manifest. */
 const nextBlock =
   "SELECT id FROM blocks WHERE id > ? AND type = ? AND shard = ? ORDER BY id LIMIT 1";
 
@@ -55,6 +56,8 @@ export async function salvageTree(
     const remains = remainsOf(store, source);
     if (!remains.knowsAllKeys) lost.add(unnamedRows);
     const replaced = remains.knowsAllKeys ? [] : replacedKeys(source.sstable, target, outdated);
+    // First delete the keys whose newest version is unreadable. An intact row of this source then
+    // overrides that, and also clears a loss that an older source has noted.
     const writes = new Map<string, StoredWrite>();
     for (const key of [...replaced, ...remains.lost]) {
       lost.add(key);
@@ -155,6 +158,7 @@ function replacedKeys(
     }
     return [first, last];
   }
+  // The summary names `first` and `last`, so the SSTable certainly had those two.
   const between = target.scan({ after: first, before: last }).map((it) => it.key).filter((it) =>
     mayContain(index, filterStartOf(index), hashText(it))
   );

@@ -5,6 +5,10 @@
  * A changed row whose key is up to the position is sent again. One with a later key is normally
  * picked up from disk with its page. So the chunks add up to the state at the end of the transfer,
  * and the log need not keep entries for the new copy, however long that takes.
+ *
+ * For example, the position is `m`, and the rows `c` and `x` change. `c` is kept and sent again.
+ * `x` is kept only until it is flushed, since its page will then have it. Only changes such as `c`
+ * add work, so only they are throttled.
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { encodeChange, type Row } from "@mycnet/protocols/sessions";
@@ -97,7 +101,7 @@ export class Snapshot implements Disposable {
       this.#position = sortable(after);
       yield* this.#rowChunks(page.rows, advance);
       if (this.#changed.bytes < resendBytes) continue;
-      yield* this.#rowChunks(this.#takeBehind(), advance);
+      yield* this.#rowChunks(this.#takeResendable(), advance);
     }
     // The last changed rows and the call results are taken in one turn, so that they complete the
     // state as of one entry.
@@ -142,10 +146,10 @@ export class Snapshot implements Disposable {
   }
 
   /**
-   * Takes the changed rows before the position. Later ones must wait, or their pages would undo
+   * Takes the changed rows up to the position. Later ones must wait, or their pages would undo
    * them.
    */
-  #takeBehind(): Row[] {
+  #takeResendable(): Row[] {
     const rows = this.#changed.values().filter((it) => sortable(it.key) <= this.#position);
     for (const { key } of rows) this.#changed.delete(key);
     return rows;

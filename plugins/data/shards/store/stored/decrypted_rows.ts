@@ -49,6 +49,7 @@ export class DecryptedRows {
     if (found === undefined) return undefined;
     const receipts = decode(this.#unseal(found)) as Uint8Array[];
     const checkpoint = { sequence: found.due, receipts }; // It is stored in the shape of a row.
+    // `key_id` is the key note. It is empty if nothing is encrypted.
     if (found.key_id !== "" && this.#database.opener === undefined) throw this.#keyMissing();
     this.#keyNote = noteWithKey(`${found.key_id}`, this.#database.keyId);
     if (this.#keyNote !== found.key_id) await this.write([], checkpoint, false);
@@ -156,7 +157,7 @@ export class DecryptedRows {
     return this.#rows.earliest(limit);
   }
 
-  /** True if `write` can store blocks as they are. */
+  /** True if `write` can store blocks as they are. With encryption, it needs single rows. */
   get takesBlocks(): boolean {
     return this.#database.sealer === undefined;
   }
@@ -218,6 +219,10 @@ export class DecryptedRows {
     }
   }
 
+  /**
+   * Returns the label that a value is sealed under, so that it cannot be opened as another row's.
+   * The checkpoint has the empty key.
+   */
   #labelOf(key: string): string {
     return `session ${this.#rows.name.type}/${this.#rows.name.shard} ${key || "receipts"}`;
   }

@@ -31,8 +31,12 @@ export class StoredRows {
   /** Writes, merges and long reads take turns. */
   readonly #turns = new SerialQueue(256, "operations are waiting for the rows of a shard");
   /** Long reads queue here first, so that they cannot crowd out a write. */
-  readonly #reads = new SerialQueue(256, "counts and copies are waiting for the rows of a shard");
+  readonly #longReads = new SerialQueue(
+    256,
+    "counts and copies are waiting for the rows of a shard",
+  );
   #openedTree: StoredTree | undefined;
+  /** The run of merges that is in progress, if any. */
   #merging: Promise<void> | undefined;
   #isReadByKey = false;
 
@@ -69,7 +73,7 @@ export class StoredRows {
 
   /** Resolves when the operations that have been started have ended. */
   get idle(): Promise<unknown> {
-    return this.#reads.idle.then(() => this.#turns.idle);
+    return this.#longReads.idle.then(() => this.#turns.idle);
   }
 
   /** Waits for earlier writes, and checks the list of SSTables. */
@@ -104,7 +108,7 @@ export class StoredRows {
 
   /** Returns the next rows after a key, or undefined at the end. */
   page(after: string): Promise<RowPage | undefined> {
-    return this.#reads.take(async () => {
+    return this.#longReads.take(async () => {
       // Try without queueing first. Otherwise a busy shard's snapshot would get one page per flush.
       const unqueued = await this.tree.tryPage(after);
       return unqueued ?? await this.#turns.take(() => this.tree.page(after));
@@ -162,6 +166,7 @@ export class StoredRows {
 
   /**
    * Merges the partition, or key range, of a key if little of it is live. Returns true if it has.
+   * Like every merge, it first waits for a permit, which limits the merges of all shards together.
    */
   async mergeIfSparse(key: string): Promise<boolean> {
     using _permit = await blockStoreOf(this.#database).merges.acquire();
@@ -199,8 +204,9 @@ export class StoredRows {
     if (this.#merging === undefined) this.merge().catch(() => {});
   }
 
+  /** Runs a long read in its turn. */
   #read<T>(work: () => Promise<T>): Promise<T> {
-    return this.#reads.take(() => this.#turns.take(work));
+    return this.#longReads.take(() => this.#turns.take(work));
   }
 
   async #mergeWhileDue(): Promise<void> {
