@@ -1,12 +1,16 @@
 /** Runs the files of programs/ on the current code or on a release. */
 import { existsSync } from "node:fs";
-import { cp } from "node:fs/promises";
+import { cp, glob } from "node:fs/promises";
+import { dirname, join, relative } from "node:path";
 import { nodePermissions } from "../integration/encryption/permissions.ts";
 import { type Child, type ChildOptions, rootPath, startDeno } from "../harness/processes.ts";
 import { sharedFolder } from "../harness/shared_folder.ts";
-import { type Release, unpackInto } from "./releases.ts";
+import { previousRelease, type Release, unpackInto } from "./releases.ts";
 
 const programs = "tests/upgrade/programs";
+
+/** The oldest release that a simulation runs. */
+const oldestSimulated = previousRelease - 1;
 
 /** The programs that send a signal or use the `vm` plugin, which a node may not by default. */
 const unconfined = new Set(["killed_migration.ts", "write_safeguards.ts", "read_safeguards.ts"]);
@@ -47,6 +51,22 @@ async function copyPrograms(root: string): Promise<void> {
   }
 }
 
+/**
+ * Makes a release import its own `protocols/` by path. Simulations load the release into the test's
+ * process, where `@mycnet/protocols` would mean the current code.
+ */
+async function pinProtocols(root: string): Promise<void> {
+  const { exports } = JSON.parse(await Deno.readTextFile(`${root}/protocols/deno.json`));
+  for await (const file of glob("{.,core/**,plugins/**,simulator/**}/*.ts", { cwd: root })) {
+    const path = `${root}/${file}`;
+    const text = await Deno.readTextFile(path);
+    const pinned = text.replace(/(?<=from ")@mycnet\/protocols(\/[^"]+)/g, (_, name) => {
+      return `./${relative(dirname(file), join("protocols", exports[`.${name}`]))}`;
+    });
+    if (pinned !== text) await Deno.writeTextFile(path, pinned);
+  }
+}
+
 /** One version of mycnet. */
 export class Runtime implements AsyncDisposable {
   /** The code in this working tree. */
@@ -66,6 +86,7 @@ export class Runtime implements AsyncDisposable {
     const folder = await sharedFolder(`release-${release}`, async (path) => {
       await unpackInto(path, release);
       await copyPrograms(path);
+      if (release >= oldestSimulated) await pinProtocols(path);
     });
     return new Runtime(`${folder.path}/`, folder);
   }
