@@ -70,7 +70,7 @@ clusterTest("after kill -9, the commands show the failover and the shards", asyn
   await using it = await shop();
   await it.kill();
   assert.match((await it.run("failovers")).text, /^\d+ +x \(down\) .* sessions: \d/m);
-  assert.match((await it.run("failovers", "x")).text, /^sessions +cart\/\d +[ay] +[\d.]+ m?s$/m);
+  assert.match((await it.run("failovers", "x")).text, /^sessions +cart\/\d +[ay] +[\d.]+m?s$/m);
   assert.match((await it.run("failovers", "nobody")).text, /no failover has the id or node/);
 
   const calls = setInterval(() => void it.call().catch(() => {}), 100);
