@@ -1,16 +1,20 @@
 /**
- * Finds out which expiry rules the hosts of a type declare.
+ * Finds out which expiry rules (`expireAfter` and `expireFrom`) the hosts of a type declare.
  *
- * A shard may shorten its rule only when no host has a longer one (see shard_expiry.ts). A host
- * that is down may come back with a longer rule, so it is awaited until it has left for good.
+ * Suppose one host is deployed with a day, while the others keep sessions for a month. If its shards
+ * followed it at once, they would delete sessions that a rollback cannot bring back. So a shard
+ * shortens its rule only when no host has a longer one (shard_expiry.ts). A survey asks them all.
  *
- * A survey asks all hosts. One that showed another rule and then left gets a grace period too.
+ * A host is _absent_ if asking it fails with one of `absentCodes`. Any other error fails the survey.
+ * An absent host may return with a longer rule, so it is awaited for a grace period:
  *
  * | a host that                               | is                                        |
  * |-------------------------------------------|-------------------------------------------|
  * | answers                                   | counted in `longest`                      |
- * | is silent, and has a copy or will return  | awaited, and its grace period starts anew |
- * | is silent, and seems to have left         | awaited until its grace period ends       |
+ * | is absent, and has a copy or will return  | awaited, and its grace period starts anew |
+ * | is absent, and seems to have left         | awaited until its grace period ends       |
+ *
+ * An answer with another rule also starts a grace period, in case that host then leaves the list.
  */
 import {
   codeOf,
@@ -38,7 +42,8 @@ export const pollMs = 10_000;
  */
 const departureGraceMs = 60_000;
 /**
- * The errors of a node that does not host the type. It refuses a worker, as it would any client.
+ * The errors from a node that is down or does not host the type. Such a node does not know that the
+ * asker is a host, so it answers a worker with `permission_denied`.
  */
 const absentCodes: readonly unknown[] = ["unavailable", "permission_denied"];
 
