@@ -34,14 +34,15 @@ clusterTest("the executable embeds every built-in plugin and command", async () 
   args.splice(1, 0, "--no-check"); // `deno task check` does that.
   // The runtime that executables are made from is downloaded on first use. This Deno in its place
   // builds the same file; it just does not run it.
-  await using compiling = startDeno(args, {
+  // The list of embedded files is longer than the output that `startDeno` keeps.
+  const { success, stdout, stderr } = await new Deno.Command(Deno.execPath(), {
+    args,
     cwd: rootPath,
-    env: { DENORT_BIN: Deno.execPath() },
-    patienceMs: 120_000,
-  });
-  const status = await compiling.ended();
-  const output = [...compiling.stdout, ...compiling.stderr].join("\n");
-  assert.ok(status.success, output);
+    env: { DENORT_BIN: Deno.execPath(), NO_COLOR: "1" },
+    signal: AbortSignal.timeout(120_000),
+  }).output();
+  const output = new TextDecoder().decode(stdout) + new TextDecoder().decode(stderr);
+  assert.ok(success, output);
   const embedded = embeddedFiles(output);
   const loaded = ["plugins/catalog/mod.ts", "cli/commands/mod.ts"].flatMap(modulesOf);
   for (const path of ["mod.ts", ...loaded]) {
