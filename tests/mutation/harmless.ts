@@ -15,9 +15,8 @@ export const harmless: Readonly<Record<string, Readonly<Record<string, string>>>
     'delete if (pattern === "*") return () => true;': fastPath,
   },
   "plugins/data/replication_log/shard/shard.ts": {
-    "delete if (log.base === this.#applied && !this.#holdsEntries) return;": fastPath,
-    "delete if (position >= needed) continue;": fastPath,
-    "delete if (!heldEntries && !this.#holdsEntries) return;": fastPath,
+    "delete if (log.base === this.#applied && !this.#retainsEntries) return;": fastPath,
+    "delete if (!usedBudgets && !this.#retainsEntries) return;": fastPath,
   },
   "plugins/data/shards/transactions/shard_participant.ts": {
     "delete this.#locks.prepare(work.id);": "A wound has no effect on prepared work anyway.",
