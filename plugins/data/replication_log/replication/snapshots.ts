@@ -40,11 +40,22 @@ const refusedStep = 2 ** 31 - 1;
 const emptyStep = 2 ** 31 - 2;
 const noChunk = new Uint8Array(0);
 
+/** The last entry that a snapshot includes. The new copy continues from the log after it. */
+type Position = Pick<ShardSnapshot, "sequence" | "sequenceEpoch">;
+
+/** A transfer from this node. */
 interface Outgoing {
+  readonly shard: Shard;
   readonly node: string;
+  readonly follower: FollowerProgress;
+  /** The fields that are the same in all steps. */
+  readonly header: Omit<ShardSnapshot, keyof Position | "step" | "chunk">;
   readonly cancel: AbortController;
+  /** Aborts with `cancel`, or when this node stops being the primary. */
+  readonly signal: AbortSignal;
   /** The step that is being sent. */
   step: number;
+  sentBytes: number;
   /** Called when the receiver has confirmed that step. */
   loaded: () => void;
 }
@@ -148,9 +159,10 @@ export class Snapshots {
     // as when this node too has tried to create the shard.
     if (isFirst && message.replaces === shard.copy.id) this.#incoming.set(shard, { copy, step });
     const incoming = this.#incoming.get(shard);
-    const answer = (step: number) =>
-      this.#owner.send(node, { kind: "loaded", shard: shard.number, copy, step });
-    if (incoming?.copy !== copy) return answer(refusedStep);
+    const confirmation = { kind: "loaded", shard: shard.number, copy, step } as const;
+    if (incoming?.copy !== copy) {
+      return this.#owner.send(node, { ...confirmation, step: refusedStep });
+    }
     // Any other step than the expected one is a duplicate, or follows a lost one.
     if (incoming.step !== step) return;
     incoming.step++;
@@ -169,7 +181,7 @@ export class Snapshots {
       }
       if (!isCurrent()) return;
       if (isLast) this.#incoming.delete(shard);
-      answer(step);
+      this.#owner.send(node, confirmation);
     } catch (error) {
       if (isCurrent()) this.#incoming.delete(shard);
       const fields = { log: this.#owner.name, shard: shard.number, ...errorFields(error) };
@@ -197,25 +209,23 @@ export class Snapshots {
     return transfers >= maxTransfers;
   }
 
-  /** Runs one transfer, from `step` 0 or `emptyStep`. After a failure, placement starts another. */
-  async #runTransfer(shard: Shard, node: string, step: number): Promise<void> {
-    const { host, name } = this.#owner;
+  /** Runs one transfer. After a failure, placement starts another. */
+  async #runTransfer(shard: Shard, node: string, firstStep: number): Promise<void> {
+    const { host, name, windows } = this.#owner;
     const leader = shard.leader!;
-    const follower = leader.progressOf(node)!;
     const copy = randomId(host);
-    const outgoing: Outgoing = { node, cancel: new AbortController(), step, loaded() {} };
-    const signal = AbortSignal.any([outgoing.cancel.signal, shard.term!.signal]);
+    const outgoing = newTransfer(shard, node, copy, firstStep);
+    const { follower, signal } = outgoing;
+    const isEmpty = firstStep === emptyStep;
     this.#outgoing.set(copy, outgoing);
     shard.snapshots.set(node, shard.applied);
     try {
-      using _counted = step === emptyStep
-        ? undefined
-        : this.#owner.windows.to(node).countSnapshot();
-      const sequence = await this.#sendSteps(shard, outgoing, copy, signal);
+      using _counted = isEmpty ? undefined : windows.to(node).countSnapshot();
+      const { sequence } = await (isEmpty ? this.#sendEmpty(outgoing) : this.#sendState(outgoing));
       this.#failures.delete(follower);
       leader.handleInstalled(node, copy, sequence);
       // After an empty state, the follower's next acknowledgement triggers placement.
-      if (step !== emptyStep) this.#owner.planLater(shard);
+      if (!isEmpty) this.#owner.planLater(shard);
     } catch (error) {
       if (!signal.aborted) {
         this.#noteFailure(follower, shard.snapshotBytes.get(follower) ?? 0);
@@ -240,61 +250,24 @@ export class Snapshots {
     this.#failures.set(follower, failures);
   }
 
-  /** Sends all steps, and returns the snapshot's sequence number. */
-  async #sendSteps(
-    shard: Shard,
-    outgoing: Outgoing,
-    copy: number,
-    signal: AbortSignal,
-  ): Promise<number> {
-    const { host, windows } = this.#owner;
-    const { epoch } = shard.leader!;
-    const follower = shard.leader!.progressOf(outgoing.node)!;
-    const { lineage, log } = shard.copy;
-    const header = {
-      kind: "snapshot",
-      shard: shard.number,
-      epoch,
-      lineage,
-      replaces: follower.copy ?? 0,
-      copy,
-    } as const;
-    let sentBytes = 0;
-    // The last entry that the snapshot includes. The new copy continues from the log after it.
-    let position = { sequence: 0, sequenceEpoch: 0 };
-    const appliedPosition = () => ({
-      sequence: shard.applied,
-      sequenceEpoch: log.epochAt(shard.applied)!,
-    });
-    const sendStep = async (chunk: Uint8Array, at: typeof position) => {
-      const hasData = chunk.length > 0;
-      using grant = hasData
-        ? await windows.to(outgoing.node).take(chunk.length, signal)
-        : undefined;
-      signal.throwIfAborted();
-      sentBytes += chunk.length;
-      shard.snapshotBytes.set(follower, sentBytes);
-      const loaded = new Promise<void>((resolve) => outgoing.loaded = resolve);
-      const message = { ...header, step: outgoing.step, ...at, chunk };
-      if (hasData) this.#owner.sendChunk(outgoing.node, message);
-      else this.#owner.send(outgoing.node, message);
-      await raceTimeout(host, stepMs, orAborted(loaded, signal), () => {
-        throw new MycnetError("timeout", `no confirmation within ${stepMs / 1000} s`);
-      });
-      grant?.confirm();
-      outgoing.step++;
-    };
-    if (outgoing.step === emptyStep) {
-      position = appliedPosition();
-      await sendStep(noChunk, position);
-      return position.sequence;
-    }
-    await sendStep(noChunk, position); // The receiver discards its old copy.
+  async #sendEmpty(outgoing: Outgoing): Promise<Position> {
+    const { applied, copy: { log } } = outgoing.shard;
+    const position = { sequence: applied, sequenceEpoch: log.epochAt(applied)! };
+    await this.#sendStep(outgoing, noChunk, position);
+    return position;
+  }
+
+  /** Has the receiver discard its old copy, load each chunk, and install the new copy. */
+  async #sendState(outgoing: Outgoing): Promise<Position> {
+    const { shard, node, signal } = outgoing;
+    const { log } = shard.copy;
+    let position: Position = { sequence: 0, sequenceEpoch: 0 };
+    await this.#sendStep(outgoing, noChunk, position);
     // The state calls this whenever its snapshot has caught up with the entries applied so far.
     const markPosition = (): void => {
       signal.throwIfAborted();
-      position = appliedPosition();
-      shard.snapshots.set(outgoing.node, position.sequence);
+      position = { sequence: shard.applied, sequenceEpoch: log.epochAt(shard.applied)! };
+      shard.snapshots.set(node, position.sequence);
     };
     markPosition();
     for await (const chunk of shard.state.snapshot(markPosition)) {
@@ -306,9 +279,45 @@ export class Snapshots {
       if (areLaterEntriesGone) {
         throw new MycnetError("overloaded", "the shard changes faster than it can be copied");
       }
-      if (chunk.length > 0) await sendStep(chunk, position);
+      if (chunk.length > 0) await this.#sendStep(outgoing, chunk, position);
     }
-    await sendStep(noChunk, position); // The receiver installs the new copy.
-    return position.sequence;
+    await this.#sendStep(outgoing, noChunk, position);
+    return position;
   }
+
+  /** Sends the next step once the receiver's window has room, and waits for its confirmation. */
+  async #sendStep(outgoing: Outgoing, chunk: Uint8Array, position: Position): Promise<void> {
+    const { host, windows } = this.#owner;
+    const { shard, node, follower, header, signal } = outgoing;
+    const hasData = chunk.length > 0;
+    using grant = hasData ? await windows.to(node).take(chunk.length, signal) : undefined;
+    signal.throwIfAborted();
+    outgoing.sentBytes += chunk.length;
+    shard.snapshotBytes.set(follower, outgoing.sentBytes);
+    const loaded = new Promise<void>((resolve) => outgoing.loaded = resolve);
+    const message = { ...header, step: outgoing.step, ...position, chunk };
+    if (hasData) this.#owner.sendChunk(node, message);
+    else this.#owner.send(node, message);
+    await raceTimeout(host, stepMs, orAborted(loaded, signal), () => {
+      throw new MycnetError("timeout", `no confirmation within ${stepMs / 1000} s`);
+    });
+    grant?.confirm();
+    outgoing.step++;
+  }
+}
+
+function newTransfer(shard: Shard, node: string, copy: number, step: number): Outgoing {
+  const leader = shard.leader!;
+  const follower = leader.progressOf(node)!;
+  const header = {
+    kind: "snapshot",
+    shard: shard.number,
+    epoch: leader.epoch,
+    lineage: shard.copy.lineage,
+    replaces: follower.copy ?? 0,
+    copy,
+  } as const;
+  const cancel = new AbortController();
+  const signal = AbortSignal.any([cancel.signal, shard.term!.signal]);
+  return { shard, node, follower, header, cancel, signal, step, sentBytes: 0, loaded() {} };
 }

@@ -36,6 +36,8 @@ const recordedRulesFormat = 10;
 const freshMs = 1000;
 /** How often a shard checks whether all hosts declare the same rule as its primary, in ms. */
 export const pollMs = 10_000;
+/** After this long without a survey, no shard of this node is polling any more, in ms. */
+const surveyLapseMs = 2 * pollMs;
 /**
  * How long a host is still awaited after it seems to have left for good, in ms. A host that is only
  * stopping or starting looks the same for a moment, because it answers without the type.
@@ -72,7 +74,7 @@ export function expiryHealth(types: readonly (HostRules | undefined)[]): HealthR
 export class HostRules {
   readonly #type: SessionType;
   readonly #host: Host;
-  readonly #node: HostRulesDependencies;
+  readonly #dependencies: HostRulesDependencies;
   #answer: Promise<DeclaredRules | undefined> | undefined;
   /** Infinite while the hosts are being asked. */
   #staleAtMs = 0;
@@ -86,10 +88,10 @@ export class HostRules {
    */
   readonly #graceStartMs = new Map<string, number>();
 
-  constructor(type: SessionType, node: HostRulesDependencies) {
+  constructor(type: SessionType, dependencies: HostRulesDependencies) {
     this.#type = type;
     this.#host = type.host;
-    this.#node = node;
+    this.#dependencies = dependencies;
   }
 
   /** Returns undefined until the upgrade is finalized. @throws `no_quorum`; `unavailable`. */
@@ -116,7 +118,7 @@ export class HostRules {
   }
 
   async #surveyHosts(): Promise<DeclaredRules | undefined> {
-    const { log, engines: [engine], open } = this.#node;
+    const { log, engines: [engine], open } = this.#dependencies;
     const { name, rule } = this.#type;
     if (engine === undefined) throw new MycnetError("unavailable", "no coordination plugin runs");
     const { entries: [format] } = await engine.read(formatRecord.table);
@@ -127,30 +129,35 @@ export class HostRules {
     if (status === undefined) throw new MycnetError("unavailable", `"${name}" has no shards yet`);
     const holders = new Set(status.shards.flatMap((it) => it.copies).map((it) => it.node));
     this.#forgetAfterPause();
-    let longest = rule;
-    const answered = new Set<string>();
+    const answers = new Map<string, ExpiryRule>();
     await Promise.all(status.hosts.map(async (node) => {
       try {
         const { expiry = noExpiry } = await shards.inspect(node);
-        longest = longerRule(longest, expiry);
-        answered.add(node);
+        answers.set(node, expiry);
         if (isSameRule(expiry, rule)) this.#graceStartMs.delete(node);
-        else this.#graceStartMs.set(node, this.#host.now());
+        else this.#startGrace(node);
       } catch (error) {
         if (!absentCodes.includes(codeOf(error))) throw error;
         // A host that stops or fails is soon dropped from the copies, although it will return.
         const mayReturn = holders.has(node) || await (log as SurveyedLog).expectsBack(name, node);
-        if (mayReturn || !this.#graceStartMs.has(node)) {
-          this.#graceStartMs.set(node, this.#host.now());
-        }
+        const isNewlyAbsent = !this.#graceStartMs.has(node);
+        if (mayReturn || isNewlyAbsent) this.#startGrace(node);
       }
     }));
     const nowMs = this.#host.now();
-    const awaited = [...this.#graceStartMs]
-      .filter(([node, sinceMs]) => !answered.has(node) && nowMs - sinceMs < departureGraceMs)
-      .map(([node]) => node).sort();
-    this.#lastSurvey = { awaited, untilMs: nowMs + 2 * pollMs };
-    return { longest, awaited };
+    const awaited = this.#hostsInGrace(nowMs).filter((it) => !answers.has(it)).sort();
+    this.#lastSurvey = { awaited, untilMs: nowMs + surveyLapseMs };
+    return { longest: answers.values().reduce((a, b) => longerRule(a, b), rule), awaited };
+  }
+
+  #startGrace(node: string): void {
+    this.#graceStartMs.set(node, this.#host.now());
+  }
+
+  #hostsInGrace(nowMs: number): string[] {
+    return [...this.#graceStartMs]
+      .filter(([, sinceMs]) => nowMs - sinceMs < departureGraceMs)
+      .map(([node]) => node);
   }
 
   /** Forgets the grace periods after a time without surveys, as hosts may have come and gone. */
