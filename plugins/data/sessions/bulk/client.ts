@@ -45,6 +45,7 @@ import { BulkWriter, type PlannedWrite } from "./writer.ts";
 /** An import is sent in rounds, each of which ends at either limit. That bounds its memory. */
 const roundSessions = 4096;
 const roundBytes = 4 * 1024 * 1024;
+const noImportRules = { unknownFields: undefined, mask: undefined };
 
 const rules = {
   timeout: option.duration,
@@ -159,38 +160,46 @@ async function runOperation(
   const shards = await open(definition.name, { signal, timeoutMs });
   const id = host.id();
   const tally = new BulkTally();
-  // An import reports the fields that the schema does not know. For a table, `mask` tells the hosts
-  // which fields this program declares.
-  const unknownFields = name === "import" ? "report" : undefined;
-  const isTableImport = name === "import" && isTable(definition);
-  const mask = isTableImport ? maskOf(definition.session.state, "input") : undefined;
+  const importRules = name === "import" ? importRulesOf(definition) : noImportRules;
+  const operation = { id, name, dryRun, eraseHistory, ...importRules };
   const label = `the ${name} ${id} of ${definition.name}`;
   await work({
     shards,
     tally,
-    writer: new BulkWriter(
-      shards,
-      { id, name, dryRun, eraseHistory, unknownFields, mask },
-      id,
-      timeoutMs,
-    ),
+    writer: new BulkWriter(shards, operation, id, timeoutMs),
     decode: (sessions) => decodeEach(shards, definition, sessions),
     showProgress: () => onProgress?.(tally.report(id)),
   }).catch((cause) => {
-    const details = tally.report(id);
-    const message = `${label} stopped after at least ${details.changed} sessions: ${textOf(cause)}`;
-    const { code, remedy } = cause instanceof MycnetError
-      ? cause
-      : { code: "aborted" as const, remedy: undefined };
-    throw new MycnetError(code, message, { cause, remedy, details });
+    throw stoppedError(label, tally.report(id), cause);
   });
   const report = tally.report(id);
-  if (report.failed === 0 || dryRun) return report;
+  if (report.failed > 0 && !dryRun) throw failedSessionsError(label, report);
+  return report;
+}
+
+/**
+ * An import reports the fields that the schema does not know. For a table, `mask` tells the hosts
+ * which fields this program declares.
+ */
+function importRulesOf(definition: SessionDefinition) {
+  const mask = isTable(definition) ? maskOf(definition.session.state, "input") : undefined;
+  return { unknownFields: "report", mask } as const;
+}
+
+function stoppedError(label: string, details: SessionBulkReport, cause: unknown): MycnetError {
+  const message = `${label} stopped after at least ${details.changed} sessions: ${textOf(cause)}`;
+  const { code, remedy } = cause instanceof MycnetError
+    ? cause
+    : { code: "aborted" as const, remedy: undefined };
+  return new MycnetError(code, message, { cause, remedy, details });
+}
+
+function failedSessionsError(label: string, report: SessionBulkReport): MycnetError {
   const [{ key, reason }] = report.failures;
   const message = `${label} changed ${report.changed} sessions, but ${report.failed} failed, ` +
     `such as ${JSON.stringify(key)}: ${reason}`;
   const remedy = "Those are unchanged, and the error's details.failures lists them.";
-  throw new MycnetError("conflict", message, { remedy, details: report });
+  return new MycnetError("conflict", message, { remedy, details: report });
 }
 
 async function updateAll(run: Run, selection: Selection, plan: BulkChange["plan"]): Promise<void> {

@@ -75,7 +75,9 @@ async function applyWrite(
 ): Promise<WriteResult> {
   const { type, term } = primary;
   const { id, name, client, sequence: acknowledged } = batch;
-  const { key, state, stateVersion = type.stateVersion, expected } = batch.writes[at];
+  const write = batch.writes[at];
+  const { key, state, stateVersion = type.stateVersion, expected } = write;
+  const mustBeNew = expected === null;
   // The writes are numbered from the batch's `sequence`, which also acknowledges all lower numbers.
   const sequence = acknowledged + at;
   using lock = await lockKey(primary, key).catch(() => undefined);
@@ -90,7 +92,7 @@ async function applyWrite(
     // `given` is the state as sent, `accepted` as migrated and parsed, and `after` as it is stored,
     // which for an import over a table's record includes the stored fields that the importer lacks.
     const given = state && { stateVersion, state };
-    const isEdited = batch.writes[at].isStored || name === "update";
+    const isEdited = write.isStored || name === "update";
     const namesUnknownFields = batch.unknownFields !== undefined;
     const options = { dryRun: batch.dryRun, namesUnknownFields, isEdited };
     const accepted = given && await checkState(primary, key, given, options);
@@ -98,31 +100,31 @@ async function applyWrite(
     if (batch.unknownFields === "refuse" && unknownFields.length > 0) {
       throw new MycnetError("invalid_argument", unknownFieldProblem(unknownFields[0], state!));
     }
-    const resultOf = (outcome: "changed" | "unchanged"): WriteResult =>
+    const reported = (outcome: "changed" | "unchanged"): WriteResult =>
       batch.unknownFields && unknownFields.length > 0 ? { outcome, unknownFields } : outcome;
-    const overwritesRecord = name === "import" && expected !== null && isTable(type.definition);
+    const overwritesRecord = name === "import" && !mustBeNew && isTable(type.definition);
     const after = overwritesRecord && given && accepted && record
       ? await overwrittenRecord(type, { key, given, accepted, stored: record, mask: batch.mask })
       : accepted;
-    const timers = batch.writes[at].timers?.map(timerFromTuple);
-    const replacesTimers = timers !== undefined && expected !== null;
+    const timers = write.timers?.map(timerFromTuple);
+    const replacesTimers = timers !== undefined && !mustBeNew;
     if (isSameState(record, after) && !replacesTimers && !batch.eraseHistory) {
-      return resultOf("unchanged");
+      return reported("unchanged");
     }
-    if (expected === null && record !== undefined) {
-      // The session should not exist. That is no conflict if an earlier run of this import made it.
+    if (mustBeNew && record !== undefined) {
+      // It is no conflict if an earlier run of this import has created the session.
       const repeat = given && after && withStoredDefaults(given, after, record);
       const isRepeat = repeat && await parsesTo(primary, key, repeat, record);
-      return isRepeat ? resultOf("unchanged") : "conflict";
+      return isRepeat ? reported("unchanged") : "conflict";
     }
     if (timers !== undefined) await checkTimers(primary, timers);
-    if (batch.dryRun) return resultOf("changed");
+    if (batch.dryRun) return reported("changed");
     const expires = Math.ceil(type.host.wallTime() + batch.retryMs + graceMs);
     const receipt = { client, sequence, acknowledged, expires, result: noResult };
     const erased = batch.eraseHistory ? [key] : undefined;
     const cause = { kind: "operator", name, id, by, erased } as const;
     await writeState(primary, key, after?.state, cause, { receipt, timers });
-    return resultOf("changed");
+    return reported("changed");
   } catch (error) {
     return { reason: refusalOf(error) };
   }

@@ -10,8 +10,8 @@
  * - A permit is a gateway's authorization of a call for one state of the session. If the state has
  *   changed since, the permit is renewed before the handler runs.
  * - Claims reserve a new state's unique values, from the handler's end until the append.
- * - The `term` is this node's time as the shard's primary. `term.answer(null)` waits until all that
- *   was appended is committed, and `term.isChanging(key)` is true while a change of the key is not.
+ * - The `term` is this node's time as the shard's primary. `term.isChanging(key)` is true while a
+ *   change of the key is not committed.
  *
  * A plain call goes through `call`, `#runLater` if it has to wait, `#runAndRelease`, `#runOnce`
  * (which answers duplicates), `run` and `store`. A timer uses only `run` and `store`, and a
@@ -66,7 +66,11 @@ import type { Subscriptions } from "../../shards/term/subscriptions.ts";
 import type { Term } from "../../shards/term/term.ts";
 import type { Staging } from "../../shards/transactions/staging.ts";
 import type { ShardExpiry } from "../expiry/shard_expiry.ts";
-import { encodeKeyedResult, keyedResultOf } from "../../shards/rows/keyed_results.ts";
+import {
+  encodeKeyedResult,
+  type KeyedResult,
+  keyedResultOf,
+} from "../../shards/rows/keyed_results.ts";
 import { type Admission, admitAll } from "./admission.ts";
 import { renewPermit } from "./permits.ts";
 import { GrowthCredit } from "./growth_credit.ts";
@@ -120,8 +124,7 @@ export class Calls {
   /** True if a call that has its key's lock needs none of the waits of `#runLater`. */
   #isReady(method: SessionMethod, { key, permit }: SessionCall): boolean {
     const term = this.#term;
-    // A handler that may call others must not tell them about changes that could still be lost.
-    if (hasOutsideEffects(method) && term.isChanging(key)) return false;
+    if (this.#mustAwaitCommit(method, key)) return false;
     if (!method.isSynchronous && term.handlers.isMoving) return false;
     const isOnDisk = term.prefetch(key) !== undefined;
     if (isOnDisk) return false;
@@ -129,6 +132,16 @@ export class Calls {
     if (isPermitOutdated) return false;
     const hasExpired = this.#type.expires && this.expiry.isOver(term.recordOf(key));
     return !hasExpired;
+  }
+
+  /** A handler that may call others must not tell them about changes that could still be lost. */
+  #mustAwaitCommit(method: SessionMethod, key: string): boolean {
+    return hasOutsideEffects(method) && this.#term.isChanging(key);
+  }
+
+  /** Resolves when all that was appended so far is committed. */
+  #untilCommitted(): Promise<unknown> {
+    return this.#term.answer(null);
   }
 
   /** Renews the outdated permit of a read, and returns the committed record that it now covers. */
@@ -139,7 +152,7 @@ export class Calls {
     await this.#renewPermit(context);
     try {
       if (permit?.refusal !== undefined) throw permit.refusal.error;
-      if (term.isChanging(key)) await term.answer(null);
+      if (term.isChanging(key)) await this.#untilCommitted();
       return term.recordOf(key);
     } finally {
       term.locks.release(key);
@@ -174,18 +187,17 @@ export class Calls {
     context: SessionCallContext,
     staging: Staging,
   ): Promise<unknown> {
-    const term = this.#term;
     const { key, permit } = context.sessionCall;
     // A permit covers the stored state, so that state must not be deleted under it.
     if (this.#type.expires && permit === undefined && !staging.hasChanged(recordRow(key))) {
       staging.checkLive();
       this.#deleteIfExpired(key);
     }
-    if (hasOutsideEffects(method) && term.isChanging(key)) await term.answer(null);
+    if (this.#mustAwaitCommit(method, key)) await this.#untilCommitted();
     staging.checkLive();
     const hasMovedEvents = !method.readOnly && this.#moveEvents(key, staging);
     if (hasMovedEvents) {
-      await term.answer(null);
+      await this.#untilCommitted();
       staging.checkLive();
     }
     const stored = staging.read(recordRow(key));
@@ -198,6 +210,13 @@ export class Calls {
     const outcome = await this.run(invocation, context);
     using _claims = outcome.claims;
     staging.checkLive();
+    this.#stageOutcome(invocation, outcome, staging);
+    return outcome.result;
+  }
+
+  /** Like `#append`, for a call of a transaction. */
+  #stageOutcome(invocation: Invocation, outcome: Outcome, staging: Staging): void {
+    const { key, effects } = invocation;
     this.#outbox.checkRoom(effects.sent);
     const time = this.#type.host.wallTime();
     const { lostEventFloor } = this.#term;
@@ -206,14 +225,13 @@ export class Calls {
     const { result, state } = outcome;
     const { events = [], lastEvent, deleted } = effects;
     const hasNotice = state !== undefined && (events.length > 0 || deleted);
-    const hasCause = state !== undefined && term.keepsHistory;
+    const hasCause = state !== undefined && this.#term.keepsHistory;
     staging.stage({
       result,
       rows,
       notice: hasNotice ? { key, lastEvent, events, deleted } : undefined,
       cause: hasCause ? causeOfTransaction(invocation, staging.cause) : undefined,
     });
-    return result;
   }
 
   /**
@@ -247,31 +265,12 @@ export class Calls {
     context: SessionCallContext | undefined,
     onAsync?: (handler: Promise<unknown>) => void,
   ): Eventual<Outcome> {
-    const { key, method, call, record, effects } = invocation;
-    const type = this.#type;
-    const term = this.#term;
-    if (record !== undefined && type.isNewer(record) && term.primary.requestNewerHost()) {
-      throw notOwner(`${type.name}/${key} has a newer state, and waits for a newer host`, false);
-    }
-    const isForNewer = (context?.sessionCall.stateVersion ?? 0) > type.stateVersion;
-    if (isForNewer && term.primary.requestNewerHost()) {
-      throw notOwner(
-        `the caller of ${type.name} has newer records, and waits for a newer host`,
-        false,
-      );
-    }
-    if (record === undefined && context?.sessionCall.isKeyMarked) throw markedKeyError();
-    this.#credit.checkHandler(invocation);
-    const chain = context?.sessionCall.chain ?? [];
-    const isPlainCall = context !== undefined && context.sessionCall.transaction === undefined;
-    // Only a plain read runs without its key's lock. The chain lists the keys that are locked.
-    const holdsKey = !(method.readOnly && isPlainCall);
-    const sessions = holdsKey ? [...chain, `${type.name}/${key}`] : chain;
-    const parent = context?.ambient ?? new BackgroundCall(undefined);
-    const run = new HandlerRun(type.host, call, parent, sessions);
+    const { key, method, effects } = invocation;
+    this.#checkRunnable(invocation, context);
+    const run = this.#newRun(invocation, context);
     let outcome: Eventual<Outcome> | undefined;
     try {
-      outcome = runInBox(run.box, () => type.run(invocation, run));
+      outcome = runInBox(run.box, () => this.#type.run(invocation, run));
     } finally {
       if (!(outcome instanceof Promise)) run.finish();
     }
@@ -284,10 +283,36 @@ export class Calls {
       ? andThen(outcome, (it) => this.#admit(invocation, it))
       : outcome;
     if (!(admitted instanceof Promise)) return admitted;
-    const limited = term.handlers.limit(key, method, run, admitted);
+    const limited = this.#term.handlers.limit(key, method, run, admitted);
     // A run that has timed out stores nothing, so its claims are released when they arrive.
     if (admitted !== outcome) limited.catch(() => admitted.then(disposeClaims, () => {}));
     return limited.finally(() => effects.closed = true);
+  }
+
+  /** @throws if the handler must not start. A host with newer code may then take the shard. */
+  #checkRunnable(invocation: Invocation, context: SessionCallContext | undefined): void {
+    const { key, record } = invocation;
+    const type = this.#type;
+    const { primary } = this.#term;
+    if (record !== undefined && type.isNewer(record) && primary.requestNewerHost()) {
+      throw notRun(`${type.name}/${key} has a newer state, and waits for a newer host`);
+    }
+    const isCallerNewer = (context?.sessionCall.stateVersion ?? 0) > type.stateVersion;
+    if (isCallerNewer && primary.requestNewerHost()) {
+      throw notRun(`the caller of ${type.name} has newer records, and waits for a newer host`);
+    }
+    if (record === undefined && context?.sessionCall.isKeyMarked) throw markedKeyError();
+    this.#credit.checkHandler(invocation);
+  }
+
+  /** Returns the run of a handler, which passes the locked keys on to its nested calls. */
+  #newRun({ key, method, call }: Invocation, context: SessionCallContext | undefined): HandlerRun {
+    const { host, name } = this.#type;
+    const lockedByCallers = context?.sessionCall.chain ?? [];
+    const isPlainCall = context !== undefined && context.sessionCall.transaction === undefined;
+    const runsWithoutLock = method.readOnly && isPlainCall;
+    const locked = runsWithoutLock ? lockedByCallers : [...lockedByCallers, `${name}/${key}`];
+    return new HandlerRun(host, call, context?.ambient ?? new BackgroundCall(undefined), locked);
   }
 
   /** Has the indexes check a changed state, and adds the claims of its unique values. */
@@ -376,13 +401,8 @@ export class Calls {
       const isNested = context.sessionCall.chain.length > 0;
       const pause = isNested ? undefined : term.handlers.hold(method, context.deadline());
       if (pause !== undefined) await pause;
-      if (term.isOpen && hasOutsideEffects(method) && term.isChanging(key)) await term.answer(null);
-      if (!term.isOpen) throw term.notOwner(false);
-      if (context.deadline() <= 0) {
-        const message = `the deadline passed while the call waited for ${this.#type.name}/${key}`;
-        throw new CallError("deadline_exceeded", message);
-      }
-      if (context.isAborted) throw context.signal.reason;
+      if (term.isOpen && this.#mustAwaitCommit(method, key)) await this.#untilCommitted();
+      this.#checkStillWanted(context);
       if (turn !== undefined) this.#checkTimeLeft(method, context, arrivedMs);
     } catch (error) {
       term.locks.release(key);
@@ -406,6 +426,17 @@ export class Calls {
       this.#term.locks.release(key);
       throw error;
     }
+  }
+
+  /** @throws if the term, the call's deadline or its caller has ended during a wait. */
+  #checkStillWanted(context: SessionCallContext): void {
+    if (!this.#term.isOpen) throw this.#term.notOwner(false);
+    if (context.deadline() <= 0) {
+      const { key } = context.sessionCall;
+      const message = `the deadline passed while the call waited for ${this.#type.name}/${key}`;
+      throw new CallError("deadline_exceeded", message);
+    }
+    if (context.isAborted) throw context.signal.reason;
   }
 
   /** @throws `overloaded` if a call that has waited for its key could not finish any more. */
@@ -458,7 +489,7 @@ export class Calls {
 
   #answer(result: unknown, context: SessionCallContext): Promise<unknown> {
     if (!(result instanceof AfterDelivery)) return this.#term.answer(result);
-    return this.#term.answer(null)
+    return this.#untilCommitted()
       .then(() => this.#outbox.untilDelivered(result.rows, context.deadline()))
       .then(() => result.result);
   }
@@ -471,13 +502,7 @@ export class Calls {
   /** Runs the handler and stores its outcome, unless the call is a duplicate. */
   #runOnce(method: SessionMethod, input: unknown, context: SessionCallContext): unknown {
     const earlier = this.#earlierResult(method, input, context);
-    if (earlier !== undefined) {
-      this.#counters.duplicates++;
-      const result = decodeOutcome(this.#type.name, earlier);
-      // The first attempt's messages may still be in the outbox, and the answer must follow them.
-      const rows = this.#outbox.lastRows();
-      return rows.length === 0 ? result : new AfterDelivery(result, rows);
-    }
+    if (earlier !== undefined) return this.#repeatResult(earlier);
     const { key, permit } = context.sessionCall;
     if (permit?.refusal !== undefined) throw permit.refusal.error;
     const record = this.#term.recordOf(key);
@@ -510,6 +535,15 @@ export class Calls {
     );
   }
 
+  /** Answers a duplicate with the stored outcome of its first attempt. */
+  #repeatResult(stored: Uint8Array): unknown {
+    this.#counters.duplicates++;
+    const result = decodeOutcome(this.#type.name, stored);
+    // The first attempt's messages may still be in the outbox, and the answer must follow them.
+    const rows = this.#outbox.lastRows();
+    return rows.length === 0 ? result : new AfterDelivery(result, rows);
+  }
+
   /** Stores the outcome of a call, and returns its result. */
   #complete(
     invocation: Invocation,
@@ -532,7 +566,7 @@ export class Calls {
   #saveForBackup(key: string): void {
     const { hooks, pendingBytes } = this.#term;
     if (hooks.saveForCut !== undefined && pendingBytes > logLimits.pendingBytes / 2) {
-      throw notOwner("the shard is saving large states for a backup", false);
+      throw notRun("the shard is saving large states for a backup");
     }
     hooks.saveForCut?.(recordRow(key));
   }
@@ -563,18 +597,8 @@ export class Calls {
     const stored = this.#term.read(idempotencyRow(key, idempotencyKey));
     if (stored === undefined) return undefined;
     const keyed = keyedResultOf(decode(stored));
-    const { fingerprint, result, sentFingerprint, claimsDigest: claims } = keyed;
-    // Only the same client may get the result. These `claims` are a gateway client's identity, and
-    // have nothing to do with unique values.
-    const { metadata, ambient: { depth } } = context;
-    if (claims !== undefined && claims !== claimsDigest(metadata, depth)) {
-      throw differentClaims(`${this.#type.name}/${key}`);
-    }
-    checkSameClient(
-      `${this.#type.name}/${key}`,
-      keyed.nestedClientDigest,
-      nestedClientDigest(metadata, depth),
-    );
+    const { fingerprint, result, sentFingerprint } = keyed;
+    checkSameCaller(`${this.#type.name}/${key}`, keyed, context);
     // Parsing may add values that differ each time, so the input as it was sent is compared first.
     const isSentAlike = sentFingerprint && sentInput &&
       sameBytes(sentFingerprint, fingerprintOf(method, sentInput));
@@ -621,6 +645,24 @@ function keyedRow(
     nestedClientDigest: nestedClientDigest(metadata, depth),
   });
   return { key: idempotencyRow(key, sessionCall.idempotencyKey!), value, due };
+}
+
+/** @throws unless a stored result is for the gateway client that now repeats its key. */
+function checkSameCaller(
+  session: string,
+  stored: KeyedResult,
+  { metadata, ambient: { depth } }: SessionCallContext,
+): void {
+  const identity = stored.claimsDigest;
+  if (identity !== undefined && identity !== claimsDigest(metadata, depth)) {
+    throw differentClaims(session);
+  }
+  checkSameClient(session, stored.nestedClientDigest, nestedClientDigest(metadata, depth));
+}
+
+/** Returns the error for a call whose handler has not run, and which is safe to send again. */
+function notRun(message: string): CallError {
+  return notOwner(message, false);
 }
 
 function disposeClaims({ claims }: Outcome): void {

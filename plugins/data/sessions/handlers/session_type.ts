@@ -181,8 +181,7 @@ export class SessionType implements ShardType {
    */
   readonly mismatchedFields: Set<string> = new Set();
   readonly #handlers: AnyHandlers;
-  /** The `stateVersion`, not the `version` of the definition. */
-  readonly #version: number;
+  readonly #stateVersion: number;
 
   /** @throws `invalid_argument` if a handler is missing. */
   constructor(
@@ -198,7 +197,7 @@ export class SessionType implements ShardType {
     this.host = host;
     this.receivers = receivers;
     this.#handlers = handlers;
-    this.#version = stateVersion;
+    this.#stateVersion = stateVersion;
     this.isTimeKnown = isTimeKnown;
     this.rule = declaredRule(definition);
     this.lifetime = new Lifetime({ ...this.rule, since: 0 });
@@ -231,12 +230,12 @@ export class SessionType implements ShardType {
 
   /** Orders the deploys of a type: it rises with `version` and with `stateVersion`. */
   get deployVersion(): number {
-    return this.definition.version + this.#version;
+    return this.definition.version + this.#stateVersion;
   }
 
   /** The version of the states that this host stores. */
   get stateVersion(): number {
-    return this.#version;
+    return this.#stateVersion;
   }
 
   /** True if the type has `expireAfter`. */
@@ -246,18 +245,18 @@ export class SessionType implements ShardType {
 
   /** True if a record was stored under a higher `stateVersion` than this host's. */
   isNewer({ stateVersion }: SessionRecord): boolean {
-    return stateVersion > this.#version;
+    return stateVersion > this.#stateVersion;
   }
 
   /** True if a record was stored under a lower `stateVersion` than this host's. */
   isOlder({ stateVersion }: VersionedState): boolean {
-    return stateVersion < this.#version;
+    return stateVersion < this.#stateVersion;
   }
 
   /** Returns an older record as this host would store it. It throws if `migrate` does. */
   async migrate<R extends VersionedState>(key: string, record: R): Promise<R> {
     const state = await this.#migrated(key, record);
-    if (state instanceof Uint8Array) return { ...record, stateVersion: this.#version, state };
+    if (state instanceof Uint8Array) return { ...record, stateVersion: this.#stateVersion, state };
     throw state.error;
   }
 
@@ -275,7 +274,7 @@ export class SessionType implements ShardType {
   accept(key: string, given: VersionedState, isEdited = false): Eventual<Uint8Array> {
     const kind = isEdited ? "supplied" : "imported";
     const { state, stateVersion } = given;
-    if (stateVersion === this.#version) {
+    if (stateVersion === this.#stateVersion) {
       return this.#encodeState(decodeState(state), "the state", { kind, state });
     }
     return andThen(this.#migrated(key, given, kind), (migrated) => {
@@ -290,7 +289,9 @@ export class SessionType implements ShardType {
     // A table's own handlers read the record themselves, since its layout may be the caller's.
     const startsEmpty = method.isStandard || (record === undefined && !this.#handlers.create);
     if (startsEmpty) return this.#runOn(noState, invocation, call);
-    if (record?.stateVersion === this.#version) return this.#runOn(record.state, invocation, call);
+    if (record?.stateVersion === this.#stateVersion) {
+      return this.#runOn(record.state, invocation, call);
+    }
     const state = record === undefined
       ? this.#created(invocation)
       : this.#migrated(invocation.key, record);
@@ -319,7 +320,7 @@ export class SessionType implements ShardType {
     if (effects.deleted) deleteSession(key, events, read, rows);
     else {
       const { timers } = effects;
-      const stateVersion = this.#version;
+      const stateVersion = this.#stateVersion;
       rows.push(this.write(key, { stateVersion, state, usedAt, timers, events, changedAt: time }));
     }
     return rows;
@@ -426,9 +427,9 @@ export class SessionType implements ShardType {
     { state, stateVersion }: VersionedState,
     kind: Origin["kind"] = "migrated",
   ): Eventual<Uint8Array | Unreadable> {
-    if (stateVersion > this.#version) {
+    if (stateVersion > this.#stateVersion) {
       const message = `${this.name}/${key} has state version ${stateVersion}, but its ` +
-        `host has version ${this.#version}`;
+        `host has version ${this.#stateVersion}`;
       const remedy = "Deploy the newer code on all hosts.";
       throw new CallError("unavailable", message, { remedy });
     }
@@ -499,12 +500,11 @@ export class SessionType implements ShardType {
     const isSame = effects.deleted || sameBytes(encodeShared(state, "state"), before);
     // A computed default, such as a random id, must be stored once a handler has seen it.
     const storesDefaults = hasNewDefaults && record !== undefined && !method.readOnly;
-    if (isSame && !hasEffects && !storesDefaults) return { result, state: undefined };
-    if (isSame && storesDefaults && !effects.deleted) checkStateSize(before);
-    if (method.readOnly && !isSame) {
-      // A state of an earlier release may encode differently although nothing has changed it.
-      const isSameValue = sameBytes(encode(decodeState(before)), encodeShared(state, "state"));
-      if (!isSameValue) throw readOnlyError(draft, "changed the state");
+    if (isSame) {
+      if (!hasEffects && !storesDefaults) return { result, state: undefined };
+      if (storesDefaults && !effects.deleted) checkStateSize(before);
+    } else if (method.readOnly) {
+      if (!hasSameValue(before, state)) throw readOnlyError(draft, "changed the state");
       if (!hasEffects) return { result, state: undefined };
     }
     // The services layer checks the result too, but only after the change has been committed.
@@ -533,7 +533,7 @@ export class SessionType implements ShardType {
     // The standard handlers have parsed the state, and put the stored unknown fields back.
     if (method.isStandard) {
       const state = encodeState(draft.state);
-      const isSame = record?.stateVersion === this.#version && sameBytes(state, record.state);
+      const isSame = record?.stateVersion === this.#stateVersion && sameBytes(state, record.state);
       return { result, state: isSame && !this.hasExpired(invocation) ? undefined : state };
     }
     const checked = andThen(
@@ -544,35 +544,34 @@ export class SessionType implements ShardType {
     return andThen(encoded, (state) => ({ result, state }));
   }
 
-  /**
-   * Validates the new events and timers. It also stamps each new timer with its origin, by which a
-   * host with other code notices that it would lose fields of the input.
-   */
+  /** Validates the new events and timers, and stamps those timers with their origin. */
   #checkEffects(effects: Effects, old: readonly StoredTimer[] = []): Eventual<unknown> {
     const { events, timers } = effects;
-    const { version } = this.definition;
     let checked: Eventual<unknown>;
     for (const event of events ?? []) {
       const schema = this.definition.session.events!;
       checked = andThen(checked, () => validated(schema, decode(event), "an event"));
     }
     for (const timer of timers.filter((it) => !old.includes(it))) {
-      const { name, due, method, input, failures, policy } = timer;
-      const schema = this.methods.get(method)!.input;
-      const what = `the input of timer "${name}"`;
-      checked = andThen(checked, () => validated(schema, decode(input), what));
-      checked = andThen(checked, (parsed) => {
-        const sent = decode(input);
-        const fields = sentFieldsOf(schema, sent);
-        // With the first version and no listed fields, a stamp would tell a reader nothing.
-        if (version <= 1 && fields === undefined) return;
-        const stripped = strippedFields(sent, parsed).length;
-        const origin = { version, strippedFields: stripped, sentFields: fields };
-        const stamped = { name, due, method, input, failures, policy, origin };
-        effects.timers = effects.timers.map((it) => it === timer ? stamped : it);
-      });
+      const schema = this.methods.get(timer.method)!.input;
+      const what = `the input of timer "${timer.name}"`;
+      checked = andThen(checked, () => validated(schema, decode(timer.input), what));
+      checked = andThen(checked, (parsed) => this.#stampOrigin(effects, timer, schema, parsed));
     }
     return checked;
+  }
+
+  /** By a timer's origin, a host with other code notices that it would lose fields of the input. */
+  #stampOrigin(effects: Effects, timer: StoredTimer, schema: AnySchema, parsed: unknown): void {
+    const { name, due, method, input, failures, policy } = timer;
+    const { version } = this.definition;
+    const sent = decode(input);
+    const sentFields = sentFieldsOf(schema, sent);
+    // With the first version and no listed fields, a stamp would tell a reader nothing.
+    if (version <= 1 && sentFields === undefined) return;
+    const origin = { version, strippedFields: strippedFields(sent, parsed).length, sentFields };
+    const stamped = { name, due, method, input, failures, policy, origin };
+    effects.timers = effects.timers.map((it) => it === timer ? stamped : it);
   }
 
   #encodeState(state: Eventual<unknown>, what: string, origin?: Origin): Eventual<Uint8Array> {
@@ -590,6 +589,11 @@ function changesMoreThanState(effects: Effects, record: SessionRecord | undefine
   const changesExistence = effects.deleted ? record !== undefined : effects.creates;
   if (changesExistence) return true;
   return record === undefined ? effects.timers.length > 0 : effects.timers !== record.timers;
+}
+
+/** A state of an earlier release may encode differently although nothing has changed it. */
+function hasSameValue(stored: Uint8Array, state: unknown): boolean {
+  return sameBytes(encode(decodeState(stored)), encodeShared(state, "state"));
 }
 
 /** Makes every use of a draft's state throw. Its handler can then only delete the session. */
