@@ -98,13 +98,12 @@ export interface FeedDependencies {
   onSetAside(key: string, cause: unknown): void;
 }
 
-/**
- * What a failure is about:
- * - a shard's number: claiming or reading that shard;
- * - a `FeedShard`: its next change, which has failed alone or is parked;
- * - `handler`: a batch of several changes; `announcement`: `onListed` or `onResumed`.
- */
+/** What a failure is about: `readingOf` or `nextChangeOf` a shard, a batch, or the announcement. */
 type Subject = number | FeedShard | "handler" | "announcement";
+/** The subject for claiming or reading a shard. */
+const readingOf = (shard: FeedShard): number => shard.number;
+/** The subject for a shard's next change, which has failed alone or is parked. */
+const nextChangeOf = (shard: FeedShard): FeedShard => shard;
 
 /**
  * True if a request has failed for this node's rights or code, so that another node may succeed.
@@ -176,7 +175,9 @@ export class Feed {
 
   /** How to get past a key that fails alone, if one does. It does not name the key. */
   get remedy(): string | undefined {
-    const shard = this.shards.find((it) => this.#failures.get(it)?.blame !== undefined);
+    const shard = this.shards.find((it) =>
+      this.#failures.get(nextChangeOf(it))?.blame !== undefined
+    );
     return shard && this.#remedyFor(shard);
   }
 
@@ -191,7 +192,7 @@ export class Feed {
   async run(): Promise<void> {
     const readers = this.shards.map((it) =>
       this.#repeatUntilEnd(
-        it.number,
+        readingOf(it),
         () => it.cursor === undefined ? this.#claim(it) : this.#readPage(it),
       )
     );
@@ -254,7 +255,7 @@ export class Feed {
       if (!progress.isListed) this.#missedDeletions = "stopped";
       else if (this.#missedDeletions === "none") this.#missedDeletions = "reported";
     }
-    this.#clearFailure(shard.number);
+    this.#clearFailure(readingOf(shard));
     this.#arrivals.changed();
   }
 
@@ -263,39 +264,48 @@ export class Feed {
     const { host, shards, signal, restart } = this.#dependencies;
     if (shard.blocked !== undefined) await backOff(host, retries, shard.blocked.failures, signal);
     if (shard.mustStore) await this.#storeProgress(shard);
-    const evenShare = pageBytesAmong(shards.all.length);
-    const maxBytes = this.#backlogged.has(shard)
-      ? pageBytesAmong(this.#backlogged.size)
-      : evenShare;
-    const { due: retry, nextDueInMs: waitMs } = shard.setAside;
-    // A blocking change may be waiting for a key that is set aside, so the retries overtake it.
-    const retriesFirst = shard.blocked !== undefined;
-    const input = { ...this.progressOf(shard), maxBytes, retry, retriesFirst, waitMs };
+    const input = this.#pageRequestOf(shard);
     const page = await shards.ask(shard.number, "readChanges", input);
     // The history no longer has the changes after the cursor, or the consumer was dropped.
     if (page === null) return restart();
     // A consumer that is stopped for missed deletions keeps polling, because the answer says when
     // an operator has dropped it.
     if (this.#missedDeletions === "stopped") {
-      this.#clearFailure(shard.number);
+      this.#clearFailure(readingOf(shard));
       this.#reportToShardZero();
-      // Passing `maxRetries` gives the longest pause.
-      return await backOff(host, retries, maxRetries, signal);
+      return await this.#longestPause();
     }
     shard.unconfirmed.clear();
     const items = await itemsOf(this.#dependencies, shard.number, input.cursor, page);
-    this.#clearFailure(shard.number);
-    const bytes = items.reduce((sum, it) => sum + it.bytes, 0);
-    if (bytes >= evenShare) this.#backlogged.add(shard);
-    else this.#backlogged.delete(shard);
+    this.#clearFailure(readingOf(shard));
+    this.#noteBacklog(shard, items);
     this.#applyOperatorRequests(shard, page);
     shard.startPage(items, page.cursor);
     if (shard.losses.isParked) return await this.#park(shard);
-    if (shard.blocked === undefined) this.#clearFailure(shard);
+    if (shard.blocked === undefined) this.#clearFailure(nextChangeOf(shard));
     const hasCaughtUp = !this.#backlogged.has(shard) && items.length < pageRows;
     this.#arrivals.changed();
     while (shard.items.length > 0) await this.#handOver(shard);
     if (shard.hasEndedPage) shard.losses.endPage(hasCaughtUp);
+  }
+
+  #pageRequestOf(shard: FeedShard) {
+    const sharers = this.#backlogged.has(shard) ? this.#backlogged.size : this.shards.length;
+    const maxBytes = pageBytesAmong(sharers);
+    const { due: retry, nextDueInMs: waitMs } = shard.setAside;
+    // A blocking change may be waiting for a key that is set aside, so the retries overtake it.
+    const retriesFirst = shard.blocked !== undefined;
+    return { ...this.progressOf(shard), maxBytes, retry, retriesFirst, waitMs };
+  }
+
+  #noteBacklog(shard: FeedShard, page: readonly FeedItem[]): void {
+    const bytes = page.reduce((sum, it) => sum + it.bytes, 0);
+    if (bytes >= pageBytesAmong(this.shards.length)) this.#backlogged.add(shard);
+    else this.#backlogged.delete(shard);
+  }
+
+  #longestPause(): Promise<void> {
+    return backOff(this.#dependencies.host, retries, maxRetries, this.#dependencies.signal);
   }
 
   #applyOperatorRequests(shard: FeedShard, { toSetAside, toUnpark }: FeedPage): void {
@@ -352,12 +362,11 @@ export class Feed {
 
   /** Reports the change that keeps killing the process, and waits before the next read. */
   async #park(shard: FeedShard): Promise<void> {
-    const { host, signal } = this.#dependencies;
     const key = shard.suspectKey;
     const blame = key === undefined ? undefined : { key, remedy: this.#remedyFor(shard, key) };
-    this.#noteFailure(shard, parkedError("at this change"), blame);
+    this.#noteFailure(nextChangeOf(shard), parkedError("at this change"), blame);
     shard.dropPage();
-    await backOff(host, retries, maxRetries, signal);
+    await this.#longestPause();
   }
 
   /** Returns once a shard has stored its progress. */
@@ -455,7 +464,7 @@ export class Feed {
     if (isOffered()) return await this.#announce();
     const batch = this.#nextBatch();
     try {
-      await this.#handle(batch);
+      await this.#runHandler(batch);
       this.#failedBatches = 0;
       this.#batchChanges = Math.min(maxBatchChanges, Math.ceil(this.#batchChanges * batchGrowth));
     } catch (error) {
@@ -464,7 +473,11 @@ export class Feed {
       const earlierFailures = this.#failedBatches++;
       await backOff(host, batchRetries, earlierFailures, signal);
     }
-    // A reader resumes when its page is done, or after each change that runs in isolation.
+    this.#releaseReaders(batch);
+  }
+
+  /** A reader resumes when its page is done, or after each change that runs in isolation. */
+  #releaseReaders(batch: readonly FeedItem[]): void {
     for (const shard of this.#pending) {
       const wasSuspect = shard.losses.isolation !== undefined &&
         shard.number === batch[0].change.shard;
@@ -498,8 +511,8 @@ export class Feed {
    * Runs the handler, and moves past the batch if it succeeds. An item with a `problem`, whose
    * state cannot be migrated, comes alone, and its key is set aside without the handler.
    */
-  async #handle(batch: readonly FeedItem[]): Promise<void> {
-    const [{ change: first, problem, aheadTo }] = batch;
+  async #runHandler(batch: readonly FeedItem[]): Promise<void> {
+    const [{ change: first, problem }] = batch;
     const refusals = new Map<string, unknown>();
     const context = this.#contextOf(batch, refusals);
     if (problem === undefined) {
@@ -512,6 +525,12 @@ export class Feed {
     } else {
       context.setAside(first.key, problem);
     }
+    this.#movePast(batch, refusals);
+  }
+
+  /** Completes a batch. Its refused keys are set aside, and its other keys are reinstated. */
+  #movePast(batch: readonly FeedItem[], refusals: ReadonlyMap<string, unknown>): void {
+    const [{ problem, aheadTo }] = batch;
     for (const [shard, items] of this.#byShard(batch)) {
       for (const key of new Set(items.map((it) => it.change.key))) {
         if (refusals.has(key)) this.#setAside(shard, key, refusals.get(key));
@@ -520,7 +539,7 @@ export class Feed {
       if (problem === undefined) shard.handled += items.length;
       shard.complete(items.length);
       if (problem !== undefined) shard.storeBeforeNextItem();
-      if (shard.blocked === undefined) this.#clearFailure(shard);
+      if (shard.blocked === undefined) this.#clearFailure(nextChangeOf(shard));
     }
     this.#clearFailure("handler");
   }
@@ -566,8 +585,6 @@ export class Feed {
    * Halves the next batch, or if one change has failed alone, delays its key or blocks its shard.
    */
   #noteFailedBatch(batch: readonly FeedItem[], error: unknown): void {
-    const { host, resign } = this.#dependencies;
-    // A failed batch is not repeated from memory: its pages are dropped below, and read again.
     const { key, shard: number } = batch[0].change;
     const shard = this.shards[number];
     if (batch.length > 1) {
@@ -579,14 +596,21 @@ export class Feed {
       // If the shard is blocked, its page is kept, so that the blocking change follows the retries.
       if (shard.blocked !== undefined) return;
     } else {
-      shard.blocked ??= { sinceMs: host.now(), failures: 0 };
-      shard.blocked.failures++;
-      this.#failures.delete("handler");
-      const blame = isOutage(error) ? undefined : { key, remedy: this.#remedyFor(shard, key) };
-      this.#noteFailure(shard, error, blame);
-      if (host.now() - shard.blocked.sinceMs >= maxBlockedMs) resign();
+      this.#block(shard, key, error);
     }
+    // A failed batch is not repeated from memory: its pages are read again.
     for (const it of this.#byShard(batch).keys()) it.dropPage();
+  }
+
+  /** Blocks a shard at a change that has failed alone. If that lasts, this node resigns. */
+  #block(shard: FeedShard, key: string, error: unknown): void {
+    const { host, resign } = this.#dependencies;
+    shard.blocked ??= { sinceMs: host.now(), failures: 0 };
+    shard.blocked.failures++;
+    this.#failures.delete("handler");
+    const blame = isOutage(error) ? undefined : { key, remedy: this.#remedyFor(shard, key) };
+    this.#noteFailure(nextChangeOf(shard), error, blame);
+    if (host.now() - shard.blocked.sinceMs >= maxBlockedMs) resign();
   }
 
   #remedyFor(shard: FeedShard, key?: string): string {

@@ -169,6 +169,12 @@ export class Follower {
     });
     running.state = feed;
     await feed.run();
+    await this.#handOver(running, feed);
+  }
+
+  /** Leaves to the next feed what an ended one knows: its last keys, losses and positions. */
+  async #handOver(running: Running, feed: Feed): Promise<void> {
+    const { host } = this.#scope;
     const redelivered = this.#redeliver(running, feed).catch((error) => {
       if (this.#scope.signal.aborted) return;
       host.log.warn("A former consumer could not report its last keys, which may be outdated.", {
@@ -181,15 +187,11 @@ export class Follower {
     if (running.mustRestart) return;
     // Storing the last positions keeps the next node from repeating changes. The shards are opened
     // again, because the feed's signal has aborted.
-    const last = await this.#open(type, { timeoutMs: handoverMs });
+    const shards = await this.#open(running.definition.name, { timeoutMs: handoverMs });
     const stores = feed.shards.filter((it) => it.cursor !== undefined)
-      .map((it) => last.ask(it.number, "acknowledge", feed.progressOf(it)));
-    await raceTimeout<unknown>(
-      host,
-      handoverMs,
-      Promise.allSettled([...stores, redelivered]),
-      () => {},
-    );
+      .map((it) => shards.ask(it.number, "acknowledge", feed.progressOf(it)));
+    const settled = Promise.allSettled([...stores, redelivered]);
+    await raceTimeout<unknown>(host, handoverMs, settled, () => {});
   }
 
   /**

@@ -25,6 +25,8 @@ import { changeRow } from "./rows.ts";
 const maxPageBytes = 1024 * 1024;
 /** How long a read waits for a change, in ms. */
 const pollMs = 10_000;
+/** The answer to a read whose consumer cannot continue its listing. */
+const mustRestart = null;
 
 const keySchema = z.lazy(() => z.string().max(512));
 /**
@@ -111,12 +113,12 @@ export const shardFeed: HistoryHandlers<
     const { term, history, consumers } = primary;
     const progress = progressSchema.parse(input);
     const { name, cursor } = progress;
-    const { retry, retriesFirst, waitMs } = retrySchema.parse(input);
+    const { waitMs, ...retries } = retrySchema.parse(input);
     // A new primary may have applied changes that it has yet to commit.
     await history.firstConfirmation();
     checkFollowable(primary);
     const canContinue = consumers.advance(progress);
-    if (!canContinue) return await term.answer(null);
+    if (!canContinue) return await term.answer(mustRestart);
     // Only a primary that has missed its replacement can be behind a consumer.
     if (cursor.position > history.committed) throw term.notOwner(false);
     try {
@@ -124,30 +126,42 @@ export const shardFeed: HistoryHandlers<
     } catch {
       // A shard that takes no changes can still be read. The next request stores the progress.
     }
-    await untilReadable(primary, cursor, Math.min(waitMs, pollMs), () => {
-      const { redeliveries = [], toSetAside, toUnpark } = consumers.tasksOf(name);
-      const hasRequest = toSetAside !== undefined || toUnpark !== undefined;
-      return retry.length > 0 || redeliveries.length > 0 || hasRequest;
-    });
+    const hasTask = (): boolean => retries.retry.length > 0 || hasStoredTask(primary, name);
+    await untilReadable(primary, cursor, Math.min(waitMs, pollMs), hasTask);
     checkFollowable(primary);
-    if (!consumers.canContinue(progress)) return await term.answer(null);
+    if (!consumers.canContinue(progress)) return await term.answer(mustRestart);
+    // No schema checks `maxBytes`, so it may be missing or NaN.
     const maxBytes = Math.min(maxPageBytes, input.maxBytes || 0);
-    const { redeliveries = [], toSetAside, toUnpark } = consumers.tasksOf(name);
-    const page = { ...pageAfter(primary, cursor, maxBytes), toSetAside, toUnpark };
-    const retried = retry.map((key) => ({ key }));
-    if (retriesFirst && retried.length > 0) {
-      const sessions = withRecords(primary, retried, maxBytes);
-      return { ...page, ahead: { position: history.committed, sessions } };
-    }
-    // Current states wait for the last change, so that no older state follows them.
-    if (page.cursor.position < history.committed) return page;
-    const wanted = [
-      ...redeliveries.map(({ id, key }) => ({ key, redelivery: id })),
-      ...retried,
-    ];
-    return { ...page, current: withRecords(primary, wanted, maxBytes) };
+    return pageWithTasks(primary, progress, retries, maxBytes);
   },
 };
+
+/** True if an operator or a former run of a consumer has left it something to do. */
+function hasStoredTask({ consumers }: HistoryPrimary, name: string): boolean {
+  const { redeliveries = [], toSetAside, toUnpark } = consumers.tasksOf(name);
+  return redeliveries.length > 0 || toSetAside !== undefined || toUnpark !== undefined;
+}
+
+/** Returns the next page, with the operators' requests and the sessions to deliver again. */
+function pageWithTasks(
+  primary: HistoryPrimary,
+  { name, cursor }: { readonly name: string; readonly cursor: FeedCursor },
+  { retry, retriesFirst }: { readonly retry: readonly string[]; readonly retriesFirst: boolean },
+  maxBytes: number,
+): FeedPage {
+  const { history, consumers } = primary;
+  const { redeliveries = [], toSetAside, toUnpark } = consumers.tasksOf(name);
+  const page = { ...pageAfter(primary, cursor, maxBytes), toSetAside, toUnpark };
+  const retried = retry.map((key) => ({ key }));
+  if (retriesFirst && retried.length > 0) {
+    const sessions = withRecords(primary, retried, maxBytes);
+    return { ...page, ahead: { position: history.committed, sessions } };
+  }
+  // Current states wait for the last change, so that no older state follows them.
+  if (page.cursor.position < history.committed) return page;
+  const redelivered = redeliveries.map(({ id, key }) => ({ key, redelivery: id }));
+  return { ...page, current: withRecords(primary, [...redelivered, ...retried], maxBytes) };
+}
 
 /** @throws `unavailable` as `checkServing`, and after a restore with `paused`. */
 function checkFollowable(primary: HistoryPrimary): void {

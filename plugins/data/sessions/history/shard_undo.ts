@@ -72,7 +72,7 @@ export const shardUndo: HistoryHandlers<"undo" | "revert"> = {
   },
 
   async revert(primary, { id, key, position, before }, { by }) {
-    const { type, term, history } = primary;
+    const { term, history } = primary;
     using _lock = await lockKey(primary, key);
     await term.answer(null); // Waits for the commit of the session's earlier changes.
     checkServing(primary);
@@ -81,20 +81,7 @@ export const shardUndo: HistoryHandlers<"undo" | "revert"> = {
       it.cause.id === id
     );
     if (isRetry) return { unknownTimers: 0 };
-    const row = history.changeAt(position);
-    const change = row && decodeChange(row);
-    // An erasure removes all of a session's states before it.
-    const hasLaterErasure = term.copy.scan(erasuresAfter(key, position)).some(() => true);
-    const isErased = hasLaterErasure || (before && change?.erases);
-    if (change?.key !== key || isErased) {
-      throw new MycnetError(
-        "not_found",
-        `the history of ${type.name}/${key} has no such state at position ${position}`,
-        {
-          remedy: "`mycnet sessions history` lists the positions.",
-        },
-      );
-    }
+    const change = changeToRevert(primary, key, position, before);
     const wanted = before ? change.before : change.after;
     const state = wanted && await acceptEarlierState(primary, key, wanted);
     const deletion = state && deletionToRevert(primary, change, before);
@@ -122,21 +109,24 @@ function findChanges(
   after: number,
 ): { found: HistoryRow[]; next: number | undefined } {
   const { history } = primary;
-  const isTarget = (it: Change): boolean => it.cause.id === target;
   const found: HistoryRow[] = [];
   let last = history.committed;
   for (const row of history.changesAfter(after, page.changes, page.bytes)) {
     const change = viewChange(row);
     last = change.position;
-    if (!isTarget(change)) continue;
-    const { kind, name } = change.cause;
-    const isBulk = kind === "undo" || (kind === "operator" && name !== "import");
-    const searched = isBulk ? earlierBulkChanges : earlierChanges;
-    const hasEarlier = changesBelow(primary, change.key, last).take(searched).some(isTarget);
-    if (!hasEarlier) found.push(row);
+    if (change.cause.id !== target) continue;
+    if (isFirstOfItsRequest(primary, change)) found.push(row);
     if (found.length >= page.sessions) break;
   }
   return { found, next: last < history.committed ? last : undefined };
+}
+
+function isFirstOfItsRequest(primary: HistoryPrimary, { key, position, cause }: Change): boolean {
+  const isBulk = cause.kind === "undo" || (cause.kind === "operator" && cause.name !== "import");
+  const searched = isBulk ? earlierBulkChanges : earlierChanges;
+  return !changesBelow(primary, key, position).take(searched).some((it) =>
+    it.cause.id === cause.id
+  );
 }
 
 /** Sets the state from before a request's first change, unless the session has changed since. */
@@ -160,13 +150,7 @@ async function undoFrom(
     const isRetry = later.some((it) => it.cause.id === cause.id);
     return isRetry ? { undone: 1 } : { unchanged: 1 };
   }
-  const mayHaveUnreadChanges = later.length === laterChanges;
-  const hasLaterWork = standing.some((it) => it.cause.id !== first.cause.id || it.erases);
-  const skipped = { skipped: 1, skippedKeys: [key] };
-  if (mayHaveUnreadChanges || hasLaterWork) return skipped;
-  // A restore or a loss of data changes a session without a trace in its history.
-  const lastRecorded = (later.at(-1) ?? first).after;
-  if (!isSameState(term.recordOf(key), lastRecorded)) return skipped;
+  if (hasChangedSince(primary, first, later, standing)) return { skipped: 1, skippedKeys: [key] };
   if (isSameState(term.recordOf(key), before)) return { unchanged: 1 };
   const state = before && await acceptEarlierState(primary, key, before, dryRun);
   // `standing` has the newest change first, so this finds the oldest deletion.
@@ -176,8 +160,41 @@ async function undoFrom(
   return { undone: 1, ...counts };
 }
 
+/** True if anything but the request of `first` has changed its session since, or may have. */
+function hasChangedSince(
+  { term }: HistoryPrimary,
+  first: Change,
+  later: readonly Change[],
+  standing: readonly Change[],
+): boolean {
+  const mayHaveUnreadChanges = later.length === laterChanges;
+  const hasLaterWork = standing.some((it) => it.cause.id !== first.cause.id || it.erases);
+  if (mayHaveUnreadChanges || hasLaterWork) return true;
+  // A restore or a loss of data changes a session without a trace in its history.
+  const lastRecorded = (later.at(-1) ?? first).after;
+  return !isSameState(term.recordOf(first.key), lastRecorded);
+}
+
 function failed(key: string, reason: string): Partial<UndoCounts> {
   return { failed: 1, failures: [{ key, reason }] };
+}
+
+/** @throws `not_found` unless the history still has the state that a revert asks for. */
+function changeToRevert(
+  { type, term, history }: HistoryPrimary,
+  key: string,
+  position: number,
+  wantsStateBefore: boolean,
+): RecordedChange {
+  const row = history.changeAt(position);
+  const change = row && decodeChange(row);
+  // An erasure removes all of a session's states before it.
+  const hasLaterErasure = term.copy.scan(erasuresAfter(key, position)).some(() => true);
+  const isErased = hasLaterErasure || (wantsStateBefore && change?.erases);
+  if (change?.key === key && !isErased) return change;
+  const message = `the history of ${type.name}/${key} has no such state at position ${position}`;
+  const remedy = "`mycnet sessions history` lists the positions.";
+  throw new MycnetError("not_found", message, { remedy });
 }
 
 /**
@@ -187,9 +204,9 @@ function failed(key: string, reason: string): Partial<UndoCounts> {
 function deletionToRevert(
   primary: HistoryPrimary,
   entry: Change,
-  before: boolean,
+  wantsStateBefore: boolean,
 ): Change | undefined {
-  if (before && entry.after === undefined) return entry;
+  if (wantsStateBefore && entry.after === undefined) return entry;
   if (primary.term.recordOf(entry.key) !== undefined) return undefined;
   return changesBelow(primary, entry.key, endPosition).find(() => true);
 }

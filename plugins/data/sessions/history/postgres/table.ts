@@ -101,21 +101,8 @@ export class MirrorTable {
   /** Stores the last change of each key, and sets aside the keys whose rows are refused. */
   write(changes: readonly SessionChange<unknown>[], context: FollowContext): Promise<void> {
     return this.#transaction(context, batchMs, async (connection, progress) => {
-      const { positions, counts } = progress;
-      const earlier = context.handled().counts;
-      for (const [shard, { length }] of Map.groupBy(changes, (it) => it.shard)) {
-        // The count is set, not raised, so that a repeated batch counts once.
-        counts[shard] = earlier[shard] + length;
-      }
+      const { latest, repeated } = advance(progress, changes, context.handled().counts);
       const refused = new Set(progress.refused);
-      const latest = new Map<string, SessionChange<unknown>>();
-      const repeated = new Set<string>();
-      for (const change of changes) {
-        const { key, shard, position } = change;
-        if (position < (positions[shard] ?? 0)) repeated.add(key);
-        else latest.set(key, change);
-        positions[shard] = Math.max(position, positions[shard] ?? 0);
-      }
       // A batch is repeated if it was committed here, but the feed did not store its progress. The
       // feed has then forgotten the keys that were refused, and would never retry them.
       for (const key of repeated.intersection(refused).difference(latest)) {
@@ -171,13 +158,13 @@ export class MirrorTable {
     limitMs: number,
     work: (connection: Connection, progress: Progress) => Promise<unknown>,
   ): Promise<void> {
-    const late = new AbortController();
+    const ended = new AbortController();
     using _timer = this.#host.after(limitMs, () => {
-      late.abort(new MycnetError("timeout", `PostgreSQL did not respond in ${limitMs} ms`));
+      ended.abort(new MycnetError("timeout", `PostgreSQL did not respond in ${limitMs} ms`));
     });
-    using _stop = onAbort(context.signal, () => late.abort(context.signal.reason));
+    using _stop = onAbort(context.signal, () => ended.abort(context.signal.reason));
     const cluster = await context.clusterId();
-    const connection = await this.#pool.begin(late.signal);
+    const connection = await this.#pool.begin(ended.signal);
     const run = async (): Promise<void> => {
       await connection.query(settingsSql(limitMs));
       if (!this.#isCreated) await this.#create(connection);
@@ -192,7 +179,7 @@ export class MirrorTable {
       await connection.queryAndBegin("COMMIT");
       this.#isCreated = true;
     };
-    await orAborted(run(), late.signal).finally(() => connection.close());
+    await orAborted(run(), ended.signal).finally(() => connection.close());
   }
 
   async #create(connection: Connection): Promise<void> {
@@ -259,6 +246,32 @@ export class MirrorTable {
       throw belongsTo("another cluster", `choose another, or replace its rows with { ${option} }`);
     }
   }
+}
+
+/**
+ * Advances the progress past a batch. Returns the last new change of each key, and the keys with a
+ * change that the table has seen before.
+ * @param countsBefore the number of each shard's changes before this batch.
+ */
+function advance(
+  { positions, counts }: Progress,
+  changes: readonly SessionChange<unknown>[],
+  countsBefore: readonly number[],
+): { latest: Map<string, SessionChange<unknown>>; repeated: Set<string> } {
+  for (const [shard, { length }] of Map.groupBy(changes, (it) => it.shard)) {
+    // The count is set, not raised, so that a repeated batch counts once.
+    counts[shard] = countsBefore[shard] + length;
+  }
+  const latest = new Map<string, SessionChange<unknown>>();
+  const repeated = new Set<string>();
+  for (const change of changes) {
+    const { key, shard, position } = change;
+    const highWaterMark = positions[shard] ?? 0;
+    if (position < highWaterMark) repeated.add(key);
+    else latest.set(key, change);
+    positions[shard] = Math.max(position, highWaterMark);
+  }
+  return { latest, repeated };
 }
 
 /** True if the database has lost writes that it had confirmed to the feed. */
