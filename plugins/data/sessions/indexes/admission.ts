@@ -16,7 +16,7 @@
  * 3. Check this shard's own entries, and then ask the other shards.
  *
  * A term is `free`, `taken` (a `unique_violation`) or `busy`, after which the attempt is repeated.
- * `indexes.term` and `primaryTerm` are no such terms, but this node's time as the shard's primary.
+ * `#primaryTerm` is no such term, but this node's time as the shard's primary.
  */
 import {
   backOff,
@@ -47,6 +47,17 @@ const answerMs = 150;
 /** Bounds the wait of a call without a deadline, in ms. */
 const maxWaitMs = 60_000;
 
+/** A change that is claiming its terms, in one or more attempts. */
+interface Claiming {
+  readonly change: StateChange;
+  /** The terms that only newer code sees in the new state. */
+  readonly newer: readonly NewerTerm[];
+  /** Aborts when the call, its deadline or this node's time as the primary ends. */
+  readonly signal: AbortSignal;
+  /** The terms for which the latest attempt has asked other shards to store claims. */
+  asked: readonly WantedTerm[];
+}
+
 /** The checks of one shard, on its primary. */
 export class IndexAdmission implements Admission {
   readonly #indexes: ShardIndexes;
@@ -61,6 +72,10 @@ export class IndexAdmission implements Admission {
     this.#unique = unique;
     this.#open = open;
     this.#declared = specsOf(indexes.type.definition).filter((it) => it.unique);
+  }
+
+  get #primaryTerm(): ShardIndexes["term"] {
+    return this.#indexes.term;
   }
 
   get isNeeded(): boolean {
@@ -82,13 +97,13 @@ export class IndexAdmission implements Admission {
 
   /** Admits a state that a call has only migrated. A projection has normally claimed its terms. */
   admitMigrated(change: StateChange): Promise<Disposable> | undefined {
-    const { catalog, term } = this.#indexes;
+    const { catalog } = this.#indexes;
     // Only a session whose conversion has failed can lack claims, and only once the others have
     // theirs.
     const lacksClaims = catalog.active.filter((it) => it.spec.unique).some((index) =>
       index.projections.some(({ id, phase }) =>
         phase === "claimed" &&
-        term.peek(projectionMark(index, "failed", id, change.key)) !== undefined
+        this.#primaryTerm.peek(projectionMark(index, "failed", id, change.key)) !== undefined
       )
     );
     return lacksClaims ? this.admit(change) : undefined;
@@ -99,8 +114,8 @@ export class IndexAdmission implements Admission {
    */
   #install({ before, after }: StateChange): void {
     const indexes = this.#indexes;
-    const { term, catalog } = indexes;
-    if (!indexes.isWritable) throw term.notOwner(true);
+    const { catalog } = indexes;
+    if (!indexes.isWritable) throw this.#primaryTerm.notOwner(true);
     let refusal: MycnetError;
     try {
       return indexes.install();
@@ -113,7 +128,7 @@ export class IndexAdmission implements Admission {
         it === undefined ? noEntries : entriesOf(spec, decodeState(it.state), it.stateVersion);
       if (gainedTerm(entries(before), entries(after)) === undefined) continue;
       const { code, message, remedy } = refusal;
-      throw term.refuse(new CallError(code, message, { remedy }));
+      throw this.#primaryTerm.refuse(new CallError(code, message, { remedy }));
     }
   }
 
@@ -146,27 +161,26 @@ export class IndexAdmission implements Admission {
    * @param first is named in the error.
    */
   async #claim(change: StateChange, first: IndexSpec): Promise<Disposable> {
-    const { term: primaryTerm, type: { host } } = this.#indexes;
+    const primaryTerm = this.#primaryTerm;
+    const { host } = this.#indexes.type;
     const { call } = change;
     const ended = new AbortController();
     const end = (): void => ended.abort();
     using _timer = host.after(Math.min(maxWaitMs, waitOf(call.deadline())), end);
-    using _term = onAbort(primaryTerm.primary.signal, end);
+    using _primary = onAbort(primaryTerm.primary.signal, end);
     using _call = call.signal && onAbort(call.signal, end);
-    using claims = new DisposableStack();
-    const claimed: WantedTerm[] = [];
-    claims.defer(() => this.#releaseUnused(claimed));
     const hasNewerViews = this.#indexes.derive(change.after).some((it) => it.isOutdated);
     const newer = hasNewerViews ? await newerTerms(this.#indexes, this.#projector, change) : [];
+    const claiming: Claiming = { change, newer, signal: ended.signal, asked: [] };
+    using claims = new DisposableStack();
+    claims.defer(() => this.#releaseUnused(claiming.asked));
     let obstacle = "the other shards have not answered";
     for (let failures = 0; !ended.signal.aborted && primaryTerm.isOpen; failures++) {
       try {
-        const attempt = await this.#tryClaim(change, newer, claimed, ended.signal);
+        const attempt = await this.#tryClaim(claiming);
         if (attempt !== "busy") {
           claims.use(attempt);
-          return newer.length === 0
-            ? claims.move()
-            : this.#heldUntilProjected(claims.move(), newer);
+          return this.#heldUntilProjected(claims.move(), newer);
         }
         obstacle = "another change of the same value is undecided";
       } catch (error) {
@@ -183,43 +197,38 @@ export class IndexAdmission implements Admission {
   /**
    * Makes one attempt, and returns it if it is granted. A term is `busy` while another change that
    * wants it is undecided.
-   * @param claimed is set to the terms for which this attempt stores claims.
    */
-  async #tryClaim(
-    change: StateChange,
-    newer: readonly NewerTerm[],
-    claimed: WantedTerm[],
-    signal: AbortSignal,
-  ): Promise<Attempt | "busy"> {
+  async #tryClaim(claiming: Claiming): Promise<Attempt | "busy"> {
+    const { change, signal } = claiming;
     // An index may have been added or dropped during any wait.
-    let wanted = this.#wantedTerms(change, newer);
+    let wanted = this.#wantedTerms(claiming);
     const unconfirmed = wanted.filter(({ spec }) => this.#awaitsProjection(spec));
     if (unconfirmed.length > 0) {
       for (const { spec } of unconfirmed) await this.#confirmProjection(spec, signal);
-      wanted = this.#wantedTerms(change, newer);
+      wanted = this.#wantedTerms(claiming);
     }
     // Another session of this shard may be trying one of the terms.
     let rival = this.#rivalOf(wanted);
     while (rival !== undefined) {
       await orAborted(rival.ended, signal);
-      wanted = this.#wantedTerms(change, newer);
+      wanted = this.#wantedTerms(claiming);
       rival = this.#rivalOf(wanted);
     }
     if (!this.#isFreeHere(change, wanted)) return "busy";
     using stack = new DisposableStack();
     const attempt = stack.use(this.#unique.start(change.key, wanted));
-    claimed.splice(0, Infinity, ...wanted);
+    claiming.asked = wanted;
     const isFree = await this.#isFreeElsewhere(change, wanted, signal);
     // While it was asking, this shard may have yielded a term to a shard with a lower number.
     const wasOvertaken = attempt.state !== "asking";
-    if (!isFree || wasOvertaken || !this.#indexes.term.isOpen) return "busy";
+    if (!isFree || wasOvertaken || !this.#primaryTerm.isOpen) return "busy";
     attempt.state = "granted";
     stack.move();
     return attempt;
   }
 
   /** Returns the terms that the change needs: for this host's code, and for newer code. */
-  #wantedTerms(change: StateChange, newer: readonly NewerTerm[]): WantedTerm[] {
+  #wantedTerms({ change, newer }: Claiming): WantedTerm[] {
     const own = this.#checkAndListTerms(change);
     const further = newer.filter(({ spec: { signature }, term }) =>
       this.#indexes.catalog.find(signature) !== undefined &&
@@ -230,6 +239,7 @@ export class IndexAdmission implements Admission {
 
   /** Keeps the claims after the change is appended, until newer projections have its entries. */
   #heldUntilProjected(claims: Disposable, newer: readonly NewerTerm[]): Disposable {
+    if (newer.length === 0) return claims;
     const convert = async ({ index, projection }: NewerTerm) =>
       await this.#projector.catchUp(index, projection);
     const release = () =>
@@ -279,12 +289,8 @@ export class IndexAdmission implements Admission {
   }
 
   #claimantOf({ transaction }: StateChange, spec: IndexSpec): Claimant {
-    const { type, term } = this.#indexes;
-    return {
-      shard: term.primary.shard,
-      transaction,
-      level: levelOf(levelIn(type.definition, spec)),
-    };
+    const level = levelOf(levelIn(this.#indexes.type.definition, spec));
+    return { shard: this.#primaryTerm.primary.shard, transaction, level };
   }
 
   /** False if a term is busy in this shard. @throws `unique_violation` if one is taken. */

@@ -43,6 +43,8 @@ const busyMs = 250;
 const retryMs = 2000;
 const requestMs = 5000;
 
+type BackfillStep = "taken" | "indexChanged" | "nothingDue";
+
 /** The dependencies of a {@linkcode Builder}. */
 export interface BuilderDependencies extends ProjectorDependencies {
   readonly unique: UniqueTerms;
@@ -108,8 +110,8 @@ export class Builder {
 
   async #build(signature: string): Promise<void> {
     const indexes = this.#indexes;
-    let hasMore = true;
-    while (hasMore) hasMore = await this.#backfillSome(signature);
+    let step: BackfillStep | undefined;
+    while (step !== "nothingDue") step = await this.#backfillSome(signature);
     const index = indexes.current(signature);
     if (index?.filled !== undefined) await this.#projectAndClaim(index);
   }
@@ -131,18 +133,16 @@ export class Builder {
     }
   }
 
-  /** Takes one step of a backfill, unless the index changes first. Returns false if none is due. */
-  async #backfillSome(signature: string): Promise<boolean> {
+  async #backfillSome(signature: string): Promise<BackfillStep> {
     const { indexes, unique, steps } = this.#dependencies;
     const index = indexes.current(signature);
-    if (index?.position === undefined) return false;
+    if (index?.position === undefined) return "nothingDue";
     // A unique index waits for its first round of claims (coordinator.ts), which restarts the
     // backfill.
-    if (index.spec.unique && index.round === undefined) return false;
+    if (index.spec.unique && index.round === undefined) return "nothingDue";
     using _step = await steps.acquire();
     await indexes.term.copy.prefetchRange(index.position, stepLimits.rows);
-    // The index has changed during the wait, so the caller tries again with the new one.
-    if (indexes.current(signature) !== index) return true;
+    if (indexes.current(signature) !== index) return "indexChanged";
     // An empty shard writes no entries, so a new type need not wait for disk space.
     if (!indexes.term.isEmpty(recordRows)) indexes.term.growth.checkRoom();
     const { terms, progress } = backfillSome(indexes, index);
@@ -152,7 +152,7 @@ export class Builder {
     if (indexes.current(signature) === index) indexes.catalog.update(index, progress, todos);
     await indexes.term.pause();
     if (isCompleting(index)) await this.#afterCompletingStep(index, progress);
-    return true;
+    return "taken";
   }
 
   /**
@@ -185,7 +185,12 @@ export class Builder {
       if (latest === index) indexes.catalog.update(index, { claimedRound: index.round });
       else this.wake();
     }
-    // A duplicate may end by a change in another shard, so each is rechecked in turn.
+    await this.#recheckDuplicates(index, hosts);
+  }
+
+  /** A duplicate may end by a change in another shard, so each pass rechecks the next few. */
+  async #recheckDuplicates(index: ShardIndex, hosts: IndexHosts): Promise<void> {
+    const { indexes, unique } = this.#dependencies;
     const { after: first, before: end } = rowsOfKind(index, "duplicate");
     const after = this.#lastDuplicate.get(index.id) ?? first;
     const { rows, next } = readStep(indexes.term, { after, before: end }, stepLimits);
@@ -204,15 +209,13 @@ export class Builder {
   /** Deletes the rows of the indexes and projections that no longer exist. */
   async #deleteGarbage(): Promise<void> {
     const indexes = this.#indexes;
-    const ids = indexes.catalog.active.map((it) => `${it.id} ${it.projections.map(({ id }) => id)}`)
-      .join();
+    const ids = idsOf(indexes.catalog.active);
     if (ids === this.#sweptIds || !indexes.catalog.exists) return;
     // Until a legacy index is stored in its new form, the next primary needs its marks (legacy.ts).
     if (indexes.catalog.hasUnsavedConversion) return;
     // Pending rows of an index that has just been given up are garbage too.
     await indexes.term.pause();
-    const { after: indexesStart } = indexRows;
-    let after: string | undefined = indexesStart;
+    let after: string | undefined = indexRows.after;
     while (after !== undefined) {
       using _step = await this.#dependencies.steps.acquire();
       // Building comes first. The next pass goes on with the garbage.
@@ -223,12 +226,22 @@ export class Builder {
       const isOtherWorkLate = this.#task.dueSinceMs + retryMs < indexes.type.host.now();
       if (isOtherWorkLate) return;
     }
-    for (const { spec } of indexes.catalog.active) {
-      const index = indexes.current(spec.signature);
-      if (index?.lastProjection === undefined) continue;
-      const hasDeleted = deleteSomeMarks(indexes, index);
-      if (hasDeleted) return this.wake();
-    }
-    this.#sweptIds = ids;
+    const hasDeletedMarks = this.#deleteObsoleteMarks();
+    if (hasDeletedMarks) this.wake();
+    else this.#sweptIds = ids;
   }
+
+  /** Deletes some marks of dropped projections or legacy indexes. False if there are none. */
+  #deleteObsoleteMarks(): boolean {
+    const indexes = this.#indexes;
+    return indexes.catalog.active.some(({ spec }) => {
+      const index = indexes.current(spec.signature);
+      return index?.lastProjection !== undefined && deleteSomeMarks(indexes, index);
+    });
+  }
+}
+
+/** Returns a text that changes whenever an index or a projection is added or dropped. */
+function idsOf(indexes: readonly ShardIndex[]): string {
+  return indexes.map((it) => `${it.id} ${it.projections.map(({ id }) => id)}`).join();
 }

@@ -46,6 +46,8 @@ export const maxIndexes = 2 * indexLimits.indexes;
 export const unorderedFormat = 10;
 /** The version of a catalog without such an index. */
 const versionWithoutUnordered = 2;
+/** No shard has this lineage, so storing it makes a catalog void. */
+const voidLineage = undefined;
 const { after: recordsStart } = recordRows;
 
 /** One shard's part of an index. */
@@ -108,11 +110,8 @@ export type InheritedIndex = Pick<ShardIndex, "spec" | "convertedAt">;
 /** The catalog, with its indexes in the form for memory or for its row. */
 interface CatalogOf<Index> {
   readonly version: number;
-  /**
-   * The shard's lineage when the entries were made. If it has another now, the catalog is void.
-   * Undefined makes it void on purpose.
-   */
-  readonly lineage: number | undefined;
+  /** The shard's lineage when the entries were made. If that has changed, the catalog is void. */
+  readonly lineage: number | typeof voidLineage;
   readonly indexes: readonly Index[];
 }
 
@@ -128,21 +127,22 @@ export class Catalog {
   /** The indexes that are maintained. The array is replaced when any of them changes. */
   active: readonly ShardIndex[] = [];
   readonly #type: SessionType;
-  readonly #term: Term;
-  readonly #node: CatalogDependencies;
+  readonly #primaryTerm: Term;
+  readonly #dependencies: CatalogDependencies;
   #stored: CatalogOf<ShardIndex> | undefined;
   #hasUnsavedConversion = false;
 
-  constructor(type: SessionType, term: Term, node: CatalogDependencies) {
+  constructor(type: SessionType, primaryTerm: Term, dependencies: CatalogDependencies) {
     this.#type = type;
-    this.#term = term;
-    this.#node = node;
-    const value = term.read(catalogRow);
+    this.#primaryTerm = primaryTerm;
+    this.#dependencies = dependencies;
+    const value = primaryTerm.read(catalogRow);
     if (value === undefined) return;
     const stored = decode(value) as CatalogOf<StoredIndex>;
-    checkFormat("session indexes", `shard ${term.primary.shard}`, stored.version);
+    checkFormat("session indexes", `shard ${primaryTerm.primary.shard}`, stored.version);
     this.#hasUnsavedConversion = stored.indexes.some((it) => it.projections === undefined);
-    this.#adopt({ ...stored, indexes: stored.indexes.map((it) => fromStoredIndex(term, it)) });
+    const indexes = stored.indexes.map((it) => fromStoredIndex(primaryTerm, it));
+    this.#adopt({ ...stored, indexes });
   }
 
   /** True while the row still has an index in its legacy form. `install` replaces that. */
@@ -232,7 +232,7 @@ export class Catalog {
     const evicted = isFull ? index.projections.find((it) => !isSameLevel(it, own)) : undefined;
     const id = (index.lastProjection ?? 0) + 1;
     const kept = index.projections.filter((it) => it !== evicted);
-    const projections = [...kept, newProjection(id, level, this.#term.isEmpty(recordRows))];
+    const projections = [...kept, newProjection(id, level, this.#primaryTerm.isEmpty(recordRows))];
     this.update(index, { projections, lastProjection: id });
   }
 
@@ -249,7 +249,7 @@ export class Catalog {
 
   /** Gives up all entries, before a restore replaces the sessions. */
   makeVoid(): void {
-    if (this.#stored?.lineage !== undefined) this.#store(this.all, undefined);
+    if (this.#stored?.lineage !== voidLineage) this.#store(this.all, voidLineage);
   }
 
   /** Takes over the indexes of replaced shards. They are built once the records are loaded. */
@@ -259,24 +259,24 @@ export class Catalog {
       const convertedAt = new Set(all.flatMap((it) => it.convertedAt ?? []));
       return this.#create(all.map((it) => it.spec).reduce(mergeSpecs), [...convertedAt]);
     });
-    if (created.length > 0) this.#store(created, undefined);
+    if (created.length > 0) this.#store(created, voidLineage);
   }
 
   get #lineage(): number {
-    return this.#term.primary.lineage;
+    return this.#primaryTerm.primary.lineage;
   }
 
   #create(spec: IndexSpec, convertedAt?: readonly number[]): ShardIndex {
-    const isEmpty = this.#term.isEmpty(recordRows);
+    const isEmpty = this.#primaryTerm.isEmpty(recordRows);
     // Code that declares partitions must be able to query them, even if the shards no longer have
     // any.
     const isPartitioned = this.#type.definition.session.partitioned ||
-      this.#term.layout?.partitioned;
+      this.#primaryTerm.layout?.partitioned;
     return {
       spec,
       id: this.#type.host.randomBytes(idLength).toBase64({ alphabet: "base64url" })
         .slice(0, idLength),
-      secret: this.#node.secret(),
+      secret: this.#dependencies.secret(),
       ...this.#wantsUnordered(spec) && { hasUnordered: true },
       ...isPartitioned && { isPartitioned: true },
       position: isEmpty ? undefined : recordsStart,
@@ -293,7 +293,7 @@ export class Catalog {
   }
 
   #wantsUnordered(spec: IndexSpec): boolean {
-    return findsUnordered(spec) && this.#node.format() >= unorderedFormat;
+    return findsUnordered(spec) && this.#dependencies.format() >= unorderedFormat;
   }
 
   /**
@@ -323,7 +323,7 @@ export class Catalog {
       : versionWithoutUnordered;
     const stored = { version, lineage, indexes };
     const value = encode({ ...stored, indexes: indexes.map(toStoredIndex) });
-    this.#term.write([...rows, writeOf(catalogRow, value)]);
+    this.#primaryTerm.write([...rows, writeOf(catalogRow, value)]);
     this.#hasUnsavedConversion = false;
     this.#adopt(stored);
   }
@@ -365,8 +365,10 @@ function toStoredIndex(index: ShardIndex): StoredIndex {
   return { ...index, projections: index.projections.map(toStoredProjection) };
 }
 
-function fromStoredIndex(term: Term, stored: StoredIndex): ShardIndex {
-  if (stored.projections === undefined) return { ...stored, ...convertLegacyIndex(term, stored) };
+function fromStoredIndex(primaryTerm: Term, stored: StoredIndex): ShardIndex {
+  if (stored.projections === undefined) {
+    return { ...stored, ...convertLegacyIndex(primaryTerm, stored) };
+  }
   return { ...stored, projections: stored.projections.map(fromStoredProjection) };
 }
 
