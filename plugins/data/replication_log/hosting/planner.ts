@@ -24,6 +24,28 @@ const fullPlanTicks = 2000;
 /** A sleeping log runs only every tenth tick, which is enough to keep the other hosts monitored. */
 const sleepTicks = 10;
 
+/** Knows which shards need a step: those that are marked, and those whose record has changed. */
+class DueSteps {
+  /** Each change of a record makes a new object. A marked shard has no entry. */
+  readonly #recordAtLastStep = new Map<number, ShardRecord | undefined>();
+
+  mark(shard: number): void {
+    this.#recordAtLastStep.delete(shard);
+  }
+
+  markAll(): void {
+    this.#recordAtLastStep.clear();
+  }
+
+  /** Returns true if a shard needs a step, which the caller must then take. */
+  take(shard: number, record: ShardRecord | undefined): boolean {
+    const isMarked = !this.#recordAtLastStep.has(shard);
+    if (!isMarked && this.#recordAtLastStep.get(shard) === record) return false;
+    this.#recordAtLastStep.set(shard, record);
+    return true;
+  }
+}
+
 /** Runs the plans and the ticks of one log. */
 export class Planner {
   readonly #log: LogContext;
@@ -33,8 +55,7 @@ export class Planner {
   readonly #registration: Registration;
   /** Signalled after each plan. */
   readonly #planned = new Condition();
-  /** The record of each shard at its last step. A shard without an entry needs a step. */
-  readonly #recordAtLastStep = new Map<number, ShardRecord | undefined>();
+  readonly #dueSteps = new DueSteps();
   #isPlanDue = false;
   /** The inputs that all steps share, as of the last plan. */
   #planInputs: readonly unknown[] = [];
@@ -77,22 +98,14 @@ export class Planner {
     const nowMs = this.#log.host.now();
     if (this.#log.replicator.takeSlowness()) this.#handleSlowDisk(nowMs);
     const needsFullPlan = this.#ticks % fullPlanTicks === 0 || !this.#hosts.areUnchanged(nowMs);
-    if (!needsFullPlan && this.#isAsleep && this.#hosts.wereAllUp) return;
-    this.#offer.reviewHoldDown();
-    if (needsFullPlan) this.#invalidateSteps();
-    for (const { schedule, shard } of this.#log.placers) {
-      const isStepDue = schedule.handleTick();
-      if (isStepDue) this.#recordAtLastStep.delete(shard.number);
-    }
-    this.#plan(true);
-    this.#isAtRest = this.#log.state === "up" && this.#registration.isListed &&
-      this.#log.placers.every((it) => it.schedule.isAtRest);
+    const staysAsleep = !needsFullPlan && this.#isAsleep && this.#hosts.wereAllUp;
+    if (!staysAsleep) this.#planAtTick(needsFullPlan);
   }
 
   /** Schedules a step for one shard, or for all. */
   planLater(shard?: Shard): void {
     if (shard === undefined) this.#invalidateSteps();
-    else this.#recordAtLastStep.delete(shard.number);
+    else this.#dueSteps.mark(shard.number);
     this.schedulePlan();
   }
 
@@ -101,7 +114,7 @@ export class Planner {
     this.#isAtRest = false;
     if (this.#isPlanDue) return;
     this.#isPlanDue = true;
-    withoutCallContext(() => this.#log.host.barrier().then(() => this.#plan(false)));
+    withoutCallContext(() => this.#log.host.barrier().then(() => this.#plan({ isTick: false })));
   }
 
   /** Ends the log's sleep. */
@@ -111,7 +124,7 @@ export class Planner {
 
   /** Runs a plan at once. */
   planNow(): void {
-    this.#plan(false);
+    this.#plan({ isTick: false });
   }
 
   /** Waits until a condition holds after a plan, or for `ms`. */
@@ -132,8 +145,20 @@ export class Planner {
     this.wake();
   }
 
+  #planAtTick(needsFullPlan: boolean): void {
+    this.#offer.reviewHoldDown();
+    if (needsFullPlan) this.#invalidateSteps();
+    for (const { schedule, shard } of this.#log.placers) {
+      const isStepDue = schedule.handleTick();
+      if (isStepDue) this.#dueSteps.mark(shard.number);
+    }
+    this.#plan({ isTick: true });
+    this.#isAtRest = this.#log.state === "up" && this.#registration.isListed &&
+      this.#log.placers.every((it) => it.schedule.isAtRest);
+  }
+
   /** Steps the shards for which something has changed, and at a tick those that are not at rest. */
-  #plan(isTick: boolean): void {
+  #plan({ isTick }: { isTick: boolean }): void {
     this.#isPlanDue = false;
     if (!this.#copies.isOpen || this.#log.signal.aborted) return;
     this.#log.announce();
@@ -151,7 +176,7 @@ export class Planner {
     const isWorking = this.#log.state !== undefined;
     if (formatProblem(records) === undefined) replicator.useFormat(records.format);
     const isNewLog = records.get(0) === undefined;
-    this.#compareInputs([
+    this.#invalidateIfChanged([
       this.#log.state,
       records.hosts,
       records.recovery,
@@ -162,12 +187,8 @@ export class Planner {
       minDatacenters,
     ]);
     this.#hosts.rankings().forEach((ranked, shard) => {
-      const record = records.get(shard);
-      // Each change of a record makes a new object. `has` tells "no record" from "needs a step".
-      const isUnchanged = this.#recordAtLastStep.has(shard) &&
-        this.#recordAtLastStep.get(shard) === record;
-      if (isUnchanged) return;
-      this.#recordAtLastStep.set(shard, record);
+      const isDue = this.#dueSteps.take(shard, records.get(shard));
+      if (!isDue) return;
       // Shard 0 is created first, since its record fixes the number of shards.
       if (isNewLog && placers[shard].awaitsFirstShard) return;
       const view = { self: self.node, ranked, copies, minCopies, minDatacenters, stateOf };
@@ -181,7 +202,7 @@ export class Planner {
   }
 
   /** Gives every shard a step if an input that they share has changed. */
-  #compareInputs(inputs: readonly unknown[]): void {
+  #invalidateIfChanged(inputs: readonly unknown[]): void {
     if (inputs.some((it, at) => it !== this.#planInputs[at])) this.#invalidateSteps();
     this.#planInputs = inputs;
   }
@@ -199,7 +220,7 @@ export class Planner {
 
   /** Gives every shard a step in the next plan. */
   #invalidateSteps(): void {
-    this.#recordAtLastStep.clear();
+    this.#dueSteps.markAll();
     this.#hosts.forgetUsed();
   }
 }

@@ -100,16 +100,14 @@ export class ShardPlacer {
   #previousPrimary: { node: string; planned: boolean } | undefined;
   /** The condition that this node is waiting on, and since when. */
   #timedWait: { readonly what: string; readonly sinceMs: number } | undefined;
-  #isChangeInFlight = false;
+  /** A change that has failed holds up further ones until the next tick, or a new record. */
+  #changePhase: "idle" | "inFlight" | "failed" = "idle";
+  /** What the store had when the last change started. */
+  #storedAtChange: ShardRecord | undefined;
   #isFirstRefresh = true;
   /** The view of the last step, without the record's preference. Undefined before the first. */
-  #view: PlacementView | undefined;
+  #baseView: PlacementView | undefined;
   #newerHostRequestedMs = -Infinity;
-  /**
-   * The record on which a change has failed since the last tick. It is wrapped, because a change
-   * may also fail on a shard that has no record.
-   */
-  #failedOn: { readonly record: ShardRecord | undefined } | undefined;
 
   constructor(context: PlacementContext, shard: Shard) {
     this.#context = context;
@@ -139,7 +137,7 @@ export class ShardPlacer {
     const { number, record } = this.shard;
     const { records } = this.#context;
     const isUnknown = record === undefined && records.get(number) === undefined;
-    return isUnknown && number > 0 && this.#view !== undefined && records.get(0) === undefined;
+    return isUnknown && number > 0 && this.#baseView !== undefined && records.get(0) === undefined;
   }
 
   /**
@@ -149,15 +147,15 @@ export class ShardPlacer {
   get redundancy(): "lost" | "none" | undefined {
     const { record } = this.shard;
     if (this.dependence === undefined || record === undefined) return undefined;
-    const view = withPreference(this.#view!, record);
+    const view = withPreference(this.#baseView!, record);
     return canRegainSpare(view, record, (it) => this.#context.isRetired(it)) ? "lost" : "none";
   }
 
   /** True if the shard lacks a copy here or elsewhere only because that host has no room for it. */
   get awaitsRoom(): boolean {
     const { record } = this.shard;
-    if (this.#view === undefined || record === undefined) return false;
-    const view = withPreference(this.#view, record);
+    if (this.#baseView === undefined || record === undefined) return false;
+    const view = withPreference(this.#baseView, record);
     const hosts = this.#isMember(view.self) ? wantedHosts(view) : [view.self];
     const missing = hosts.filter((it) => !this.#isMember(it) && view.stateOf(it) === "up");
     return missing.length > 0 && missing.every((it) => this.#context.replicator.isDiskShort(it));
@@ -168,19 +166,10 @@ export class ShardPlacer {
     const { self } = view;
     const { shard } = this;
     const stored = this.#context.records.get(shard.number);
-    const known = shard.record;
-    if (this.#isFirstRefresh && stored !== undefined) {
-      // An earlier process may have led or accepted this epoch, and its disk may have lost that.
-      shard.seenEpoch = Math.max(shard.seenEpoch, stored.epoch);
-      if (shard.copy.id !== 0) shard.copy.promise(stored.epoch);
-    }
+    if (this.#isFirstRefresh && stored !== undefined) this.#markEpochUsed(stored.epoch);
     this.#isFirstRefresh = false;
-    if (stored === undefined || stored.version <= (known?.version ?? 0)) return;
-    const former = known?.members[0];
-    if (stored.members[0].node !== self) this.#previousPrimary = undefined;
-    else if (former !== undefined && former.node !== self) {
-      this.#previousPrimary = { node: former.node, planned: stored.handover === stored.epoch };
-    }
+    if (stored === undefined || stored.version <= (shard.record?.version ?? 0)) return;
+    this.#notePreviousPrimary(self, stored);
     const wasMember = this.#isMember(self);
     shard.adopt(stored);
     const wasDropped = wasMember && !this.#isMember(self);
@@ -191,7 +180,7 @@ export class ShardPlacer {
 
   /** Asks for a move to a host with newer code. Returns false if there is certainly none. */
   requestNewerHost(): boolean {
-    const view = this.#view;
+    const view = this.#baseView;
     const { record } = this.shard;
     if (view === undefined || record === undefined) return false;
     const isPossible = newerHost(view, record, this.#context) !== undefined ||
@@ -202,44 +191,34 @@ export class ShardPlacer {
     return true;
   }
 
-  /** Takes the next step. A change that failed is tried again at a tick or for a new record. */
+  /** Takes the next step: assesses the shard, plans a change, and starts that change. */
   step(baseView: PlacementView, nowMs: number, isTick: boolean): void {
     const { shard } = this;
-    this.#view = baseView;
-    const view = withWantedHosts(withPreference(baseView, shard.record));
     const { records } = this.#context;
-    const waiting = this.#timedWait;
-    this.#timedWait = undefined;
-    // `waited(what)` returns how long consecutive steps have waited for `what`, in ms. A step that
-    // does not ask again, or asks about something else, resets that time.
-    const waited: WaitTimer = (what) => {
-      this.#timedWait = waiting?.what === what ? waiting : { what, sinceMs: nowMs };
-      return nowMs - this.#timedWait.sinceMs;
-    };
+    this.#baseView = baseView;
+    const view = withWantedHosts(withPreference(baseView, shard.record));
+    const waited = this.#waitTimerAt(nowMs);
     const stored = records.get(shard.number);
-    if (isTick || this.#failedOn?.record !== stored) this.#failedOn = undefined;
+    const mayRetry = isTick || stored !== this.#storedAtChange;
+    if (this.#changePhase === "failed" && mayRetry) this.#changePhase = "idle";
     this.health.review(view, shardProblem(records, shard.number), nowMs);
     this.#dropWait.beginStep();
     this.isShort = false;
     this.canHandOver = false;
     this.dependence = undefined;
+
     // Usable: the stored record is sound, and the shard has adopted it.
     const hasUsableRecord = recordProblem(records, shard.number) === undefined &&
       stored!.version === shard.record?.version;
     if (shard.leader !== undefined) this.#configureLeader(view, shard.leader, waited);
     const change = hasUsableRecord
-      ? this.#plan(view, shard.record!, waited, isTick) ?? this.#planRenewal(shard.record!)
+      ? this.#planByRole(view, shard.record!, waited, isTick) ?? this.#planRenewal(shard.record!)
       : this.recovery.plan(view, waited, isTick) ?? this.#planLostMark(view);
+
     this.isAnswering = hasUsableRecord && this.#computeIsAnswering(view, shard.record!);
     if (!this.canHandOver) this.moveWait.reset();
     this.schedule.noteStep(this.#outcomeOfStep(change !== undefined, hasUsableRecord, nowMs));
-    if (change === undefined || this.#isChangeInFlight || this.#failedOn !== undefined) return;
-    this.#isChangeInFlight = true;
-    change().catch((error) => this.#context.logFailedChange(error)).then((isDone) => {
-      this.#isChangeInFlight = false;
-      if (!isDone) this.#failedOn = { record: stored };
-      this.#context.planLater(shard);
-    });
+    if (change !== undefined && this.#changePhase === "idle") this.#startChange(change, stored);
   }
 
   /** Stops a primary's state from taking work, and waits briefly until its work is committed. */
@@ -254,19 +233,57 @@ export class ShardPlacer {
     await raceTimeout(this.#context.host, quiesceMs, finished.catch(() => {}), () => {});
   }
 
+  /** An earlier process may have led or accepted this epoch, and its disk may have lost that. */
+  #markEpochUsed(epoch: number): void {
+    const { shard } = this;
+    shard.seenEpoch = Math.max(shard.seenEpoch, epoch);
+    if (shard.copy.id !== 0) shard.copy.promise(epoch);
+  }
+
+  /** Call this before the shard adopts `next`. */
+  #notePreviousPrimary(self: string, next: ShardRecord): void {
+    const previous = this.shard.record?.members[0];
+    if (next.members[0].node !== self) this.#previousPrimary = undefined;
+    else if (previous !== undefined && previous.node !== self) {
+      this.#previousPrimary = { node: previous.node, planned: next.handover === next.epoch };
+    }
+  }
+
+  /**
+   * Returns a step's `waited(what)`: how long consecutive steps have waited for `what`, in ms. A
+   * step that does not ask again, or asks about something else, resets that time.
+   */
+  #waitTimerAt(nowMs: number): WaitTimer {
+    const lastWait = this.#timedWait;
+    this.#timedWait = undefined;
+    return (what) => {
+      this.#timedWait = lastWait?.what === what ? lastWait : { what, sinceMs: nowMs };
+      return nowMs - this.#timedWait.sinceMs;
+    };
+  }
+
+  #startChange(change: PlacementChange, stored: ShardRecord | undefined): void {
+    this.#changePhase = "inFlight";
+    this.#storedAtChange = stored;
+    change().catch((error) => this.#context.logFailedChange(error)).then((isDone) => {
+      this.#changePhase = isDone ? "idle" : "failed";
+      this.#context.planLater(this.shard);
+    });
+  }
+
   /** Tells the schedule whether the shard needs steps by the clock, awaits an event, or is done. */
   #outcomeOfStep(hasChange: boolean, hasUsableRecord: boolean, nowMs: number): StepOutcome {
     const { shard, health } = this;
-    if (this.#failedOn !== undefined) return "polling";
+    if (this.#changePhase === "failed") return "polling";
     // These need no polling: the end of a change and a new record both schedule a step.
     const awaitsRecord = shard.record === undefined && shard.number > 0;
-    if (hasChange || this.#isChangeInFlight || awaitsRecord) return "waiting";
+    if (hasChange || this.#changePhase === "inFlight" || awaitsRecord) return "waiting";
     const isTimed = this.#timedWait !== undefined ||
       nowMs - this.#newerHostRequestedMs < newerHostRequestMs;
     const mayMove = this.canHandOver || shard.record?.preferred !== undefined;
     if (!hasUsableRecord || isTimed || mayMove) return "polling";
-    const isShort = this.isShort || health.lacksCopies || shard.retainBytes > 0;
-    return this.isAnswering && health.problem === undefined && !isShort ? "complete" : "waiting";
+    const awaitsCopy = this.isShort || health.lacksCopies || shard.retainBytes > 0;
+    return this.isAnswering && health.problem === undefined && !awaitsCopy ? "complete" : "waiting";
   }
 
   #computeIsAnswering(view: PlacementView, record: ShardRecord): boolean {
@@ -281,33 +298,39 @@ export class ShardPlacer {
   }
 
   /** Plans the next change of a shard that has a usable record. */
-  #plan(
+  #planByRole(
     view: PlacementView,
     record: ShardRecord,
     waited: WaitTimer,
     isTick: boolean,
   ): PlacementChange | undefined {
     const { shard } = this;
-    const { copy } = shard;
     const own = record.members.find((it) => it.node === view.self);
-    // This node is no member.
     if (own === undefined) {
       this.isShort = wantedHosts(view).includes(view.self);
       return this.recovery.planForUnused(view, record, waited) ??
         planForDepartedMembers(this.#context, shard.number, view, record, waited) ??
         this.outdatedCopy.plan(view, record, waited);
     }
-    // It is a member, but has lost its copy or is marked so.
-    if (own.copy !== copy.id || own.lost) {
+    const isCopyLost = own.copy !== shard.copy.id || own.lost;
+    if (isCopyLost) {
       return this.#planLostMark(view) ??
         planForDepartedMembers(this.#context, shard.number, view, record, waited);
     }
     // Any write clears `doubted`, which shows that a member is alive (departed_members.ts).
     if (record.doubted) return () => this.#write(record, { unverified: record.unverified });
+    this.#assessCopies(view, record);
+    if (own !== record.members[0]) return this.#planAsBackup(view, record, own, waited);
+    if (shard.leader === undefined) return this.#startTermOrPlan(view, record, waited, isTick);
+    return this.#planAsPrimary(view, record, shard.leader, waited);
+  }
+
+  /** Notes which copies the shard lacks, and whether it depends on that of this node. */
+  #assessCopies(view: PlacementView, record: ShardRecord): void {
     const wanted = wantedHosts(view);
     const missing = wanted.filter((node) => !record.members.some((it) => it.node === node));
     // Kept entries let a host that returns catch up without a snapshot.
-    shard.retainBytes = missing.length > 0 ? retainedBytes / record.shards : 0;
+    this.shard.retainBytes = missing.length > 0 ? retainedBytes / record.shards : 0;
     this.isShort = record.members.filter((it) => !it.lost).length <
       wanted.filter((node) => view.stateOf(node) === "up").length;
     this.dependence = dependenceOn(view, record);
@@ -315,9 +338,6 @@ export class ShardPlacer {
     // If all others seem down, this node may be the one that is cut off. It could be dropped and
     // added again without ever seeing that record, so the drop is counted here.
     if (running.length === 1 && record.members.length > 2) this.#context.noteDroppedCopy();
-    if (own !== record.members[0]) return this.#planAsBackup(view, record, own, waited);
-    if (shard.leader === undefined) return this.#startTermOrPlan(view, record, waited, isTick);
-    return this.#planAsPrimary(view, record, shard.leader, waited);
   }
 
   /**
@@ -329,7 +349,7 @@ export class ShardPlacer {
     waited: WaitTimer,
     isTick: boolean,
   ): PlacementChange | undefined {
-    if (this.#isChangeInFlight) return undefined;
+    if (this.#changePhase === "inFlight") return undefined;
     const { shard } = this;
     const usedEpoch = Math.max(shard.copy.epoch, shard.seenEpoch);
     // An epoch is never led twice, so a primary that has restarted or resigned needs a new one.
@@ -469,16 +489,10 @@ export class ShardPlacer {
     const areMembersChanged = !areSameCopies(members, record.members);
     const successor = successorOf(view, record);
     this.canHandOver = successor !== undefined;
-    // `hasProposal`: a write that adds a learner may or may not have happened. It is repeated at
-    // once.
-    if (areMembersChanged && !leader.hasProposal) {
-      // A new shard waits briefly for its other learners, so that one write adds all first backups.
-      // `peak` is the most members that the shard has ever had.
-      const awaitsLearners = record.peak === 1 && members.length - 1 < [...leader.followers].length;
-      if (awaitsLearners && waited("backups") < gatherMs) return undefined;
-      const isUrgent = record.unverified || this.canHandOver || this.#wantsNewerHost ||
-        view.stateOf(view.self) !== "up";
-      if (!isUrgent && this.#dropWait.postponeIfIdle(members)) return undefined;
+    // `hasProposal`: a write that adds a learner may or may not have happened, so it is repeated.
+    const isNewChange = areMembersChanged && !leader.hasProposal;
+    if (isNewChange && this.#postponeMembers(view, record, leader, members, waited)) {
+      return undefined;
     }
     if (areMembersChanged || leader.hasProposal || record.unverified) {
       return () => {
@@ -487,15 +501,44 @@ export class ShardPlacer {
         return this.#write(record, { members });
       };
     }
+    return this.#planFlags(view, record) ?? this.#planHandover(record, leader, successor);
+  }
+
+  /** Returns true if the change to these members should wait for a later step. */
+  #postponeMembers(
+    view: PlacementView,
+    record: ShardRecord,
+    leader: ShardLeader,
+    members: ShardMember[],
+    waited: WaitTimer,
+  ): boolean {
+    // A new shard waits briefly for its other learners, so that one write adds all first backups.
+    const hasNeverHadBackups = record.peak === 1;
+    const awaitsLearners = hasNeverHadBackups && members.length - 1 < [...leader.followers].length;
+    if (awaitsLearners && waited("backups") < gatherMs) return true;
+    const isUrgent = record.unverified || this.canHandOver || this.#wantsNewerHost ||
+      view.stateOf(view.self) !== "up";
+    return !isUrgent && this.#dropWait.postponeIfIdle(members);
+  }
+
+  /** Plans the primary's update of `unused`, `epochOffset` or `preferred`. */
+  #planFlags(view: PlacementView, record: ShardRecord): PlacementChange | undefined {
     // Any write clears `unused`, which lets a new shard answer (first_backups.ts).
     if (record.unused && hasFirstBackups(view, record)) return () => this.#write(record, {});
     // After the restore of a backup, programs must see higher epochs than before. Only a new term
     // can change the epoch that they see, so the node hands over to itself.
     const isBelowFloor = (record.epochOffset ?? 0) < this.#context.records.epochFloor;
-    if (isBelowFloor) return () => this.#handOver(record, own);
+    if (isBelowFloor) return () => this.#handOver(record, record.members[0]);
     const preferred = this.#preferredHost(record);
-    if (preferred !== record.preferred) return () => this.#write(record, { preferred });
-    // A handover needs the term's first entry committed, and a successor that has answered in it.
+    return preferred === record.preferred ? undefined : () => this.#write(record, { preferred });
+  }
+
+  /** A handover needs the term's first entry committed, and a successor that has answered in it. */
+  #planHandover(
+    record: ShardRecord,
+    leader: ShardLeader,
+    successor: ShardMember | undefined,
+  ): PlacementChange | undefined {
     if (successor === undefined || this.shard.copy.commit < leader.start) return undefined;
     if (leader.progressOf(successor.node)?.copy !== successor.copy) return undefined;
     if (this.moveWait.postponeIfBusy(this.#wantsNewerHost)) return undefined;
@@ -510,7 +553,7 @@ export class ShardPlacer {
   /** Returns the host that the record should prefer. */
   #preferredHost(record: ShardRecord): string | undefined {
     const context = this.#context;
-    const view = this.#view!;
+    const view = this.#baseView!;
     const newer = this.#wantsNewerHost ? newerHost(view, record, context) : undefined;
     const preferred = newer ?? record.preferred;
     const isKept = preferred && keepsPreference(view, { ...record, preferred }, context);

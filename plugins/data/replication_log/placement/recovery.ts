@@ -47,6 +47,9 @@ const restoreMs = 3000;
  */
 const historyGap = 1_000_000_000;
 
+/** What a shard's new history starts from. */
+type Origin = "emptyState" | "ownCopy";
+
 /** True if the record that a host knows is later than the one in the coordination store. */
 function isLater(known: ShardRecord, stored: ShardRecord | undefined): boolean {
   // A stand-in's version means nothing, and any real record is better.
@@ -103,7 +106,7 @@ export class ShardRecovery {
     const mayRestartEmpty = definition.ifLost === "empty" || stored.unused;
     if (!mayRestartEmpty || own?.copy === this.#shard.copy.id) return undefined;
     const isDue = this.#isOwnTurn(view, waited("empty"), restartStaggerMs);
-    return isDue ? () => this.#startAsOnlyMember(view) : undefined;
+    return isDue ? () => this.#startAsOnlyMember(view, "emptyState") : undefined;
   }
 
   #planCreation(view: PlacementView, waited: WaitTimer): PlacementChange | undefined {
@@ -130,7 +133,7 @@ export class ShardRecovery {
     if (!unused || view.stateOf(view.self) !== "up") return undefined;
     if (members.some((it) => isRunning(view.stateOf(it.node)))) return undefined;
     const isDue = this.#isOwnTurn(view, waited("unused") - restartStaggerMs, restartStaggerMs);
-    return isDue ? () => this.#startAsOnlyMember(view) : undefined;
+    return isDue ? () => this.#startAsOnlyMember(view, "emptyState") : undefined;
   }
 
   /** True once each running host that ranks above this one has had `staggerMs` to act. */
@@ -154,11 +157,14 @@ export class ShardRecovery {
     const { records, signal, definition } = this.#context;
     const members = stored.members.filter((it) => !it.lost);
     const reports = this.#collectReports(view, stored, members.map((it) => it.node), isTick);
-    const isLatest = reports?.every((it, at) =>
-      it.version <= stored.version &&
+    if (reports === undefined) return undefined;
+    const isLatest = members.every((member) => {
+      const { version, copy } = reports.get(member.node)!;
       // A member that has lost its disk may have forgotten a later record.
-      (it.version > 0 || it.copy === members[at].copy || definition.durability === "memory")
-    );
+      const hasLostDisk = version <= 0 && copy !== member.copy &&
+        definition.durability !== "memory";
+      return version <= stored.version && !hasLostDisk;
+    });
     if (!isLatest) return undefined;
     const next = { ...stored, restored: undefined, version: records.versionAfter(stored) };
     return () => records.write(this.#shard.number, next, signal);
@@ -170,13 +176,12 @@ export class ShardRecovery {
     stored: ShardRecord,
     isTick: boolean,
   ): PlacementChange | undefined {
-    const nodes = this.#claimants(view);
-    const reports = this.#collectReports(view, stored, nodes, isTick);
-    if (reports === undefined || reports.length === 0) return undefined;
-    const best = reports.reduce((best, it) => hasLaterLog(it, best) ? it : best);
-    if (nodes[reports.indexOf(best)] !== view.self) return undefined;
-    const keepsCopy = best.copy !== 0;
-    return () => this.#startAsOnlyMember(view, keepsCopy);
+    const reports = this.#collectReports(view, stored, this.#claimants(view), isTick);
+    if (reports === undefined || reports.size === 0) return undefined;
+    const latest = reports.values().reduce((best, it) => hasLaterLog(it, best) ? it : best);
+    if (latest !== reports.get(view.self)) return undefined;
+    const origin = latest.copy === 0 ? "emptyState" : "ownCopy";
+    return () => this.#startAsOnlyMember(view, origin);
   }
 
   /**
@@ -192,13 +197,13 @@ export class ShardRecovery {
     return [...staying, ...departing];
   }
 
-  /** Returns the reports of all these nodes, or undefined while some are missing. */
+  /** Returns the report of each node, in their order, or undefined while some are missing. */
   #collectReports(
     { self }: PlacementView,
     stored: ShardRecord,
     nodes: readonly string[],
     isTick: boolean,
-  ): ShardReport[] | undefined {
+  ): Map<string, ShardReport> | undefined {
     const { records, replicator } = this.#context;
     const isNew = this.#inquiredRecord !== stored;
     if (isNew) this.#reports.clear();
@@ -209,20 +214,23 @@ export class ShardRecovery {
         if (node !== self) replicator.send(node, { kind: "inquiry", shard: this.#shard.number });
       }
     }
-    // A report counts only if its host has seen the same restore of the store as this one.
-    const reports = nodes.flatMap((node) => this.#reports.get(node) ?? [])
-      .filter((it) => it.recovery === records.recovery);
-    return reports.length === nodes.length ? reports : undefined;
+    const reports = new Map<string, ShardReport>();
+    for (const node of nodes) {
+      const report = this.#reports.get(node);
+      // A report counts only if its host has seen the same restore of the store as this one.
+      if (report?.recovery !== records.recovery) return undefined;
+      reports.set(node, report);
+    }
+    return reports;
   }
 
   /** Creates a shard that has no record: empty, or as lost if it may have had data. */
   async #create(view: PlacementView): Promise<boolean> {
-    const { host, records, signal, definition: { shards, durability, partitioned } } =
-      this.#context;
+    const { host, records, signal, definition } = this.#context;
     const { number } = this.#shard;
-    const mayHaveHadData = durability === "disk" && await records.mayLackRecords(signal);
+    const mayHaveHadData = definition.durability === "disk" && await records.mayLackRecords(signal);
     if (records.get(number) !== undefined) return false;
-    if (!mayHaveHadData) return await this.#startAsOnlyMember(view);
+    if (!mayHaveHadData) return await this.#startAsOnlyMember(view, "emptyState");
     // A stand-in. Its only member is lost, so the shard reports lost data and does not start empty.
     return await records.write(number, {
       version: 1,
@@ -231,29 +239,33 @@ export class ShardRecovery {
       members: [{ node: view.self, copy: randomId(host), lost: true }],
       peak: 1,
       unrecorded: true,
-      shards,
-      durability,
-      ...partitioned && { partitioned },
+      ...this.#definedFields,
     }, signal);
   }
 
-  /** Starts a new history with this node as its only member. */
-  async #startAsOnlyMember(view: PlacementView, keepsCopy = false): Promise<boolean> {
+  /** The fields that each new record takes from the log's definition. */
+  get #definedFields(): Pick<ShardRecord, "shards" | "durability" | "partitioned"> {
+    const { shards, durability, partitioned } = this.#context.definition;
+    return { shards, durability, ...partitioned && { partitioned: true } };
+  }
+
+  /** Gives this node's copy a new history, and stores a record with it as the only member. */
+  async #startAsOnlyMember(view: PlacementView, origin: Origin): Promise<boolean> {
     const { host, records, replicator, signal, definition } = this.#context;
     const shard = this.#shard;
     const stored = records.get(shard.number);
     const epoch = Math.max(stored?.epoch ?? 0, shard.copy.epoch) + 1;
     // An abandoned record may be from an old backup of the store, and the shard used since.
     const wasUsed = stored !== undefined && (!stored.unused || stored.abandoned === true);
-    const isUnused = !wasUsed && !hasFirstBackups(view, { epoch, peak: 1, unused: true });
+    const awaitsFirstBackups = !wasUsed && !hasFirstBackups(view, { epoch, peak: 1, unused: true });
+
     // An earlier write that failed may still take effect, so a retry must name the same copy.
     const isRetry = stored === undefined && shard.copy.id === this.#createdCopy;
-    const { id, lineage } = isRetry
-      ? shard.copy
-      : await this.#startHistory(wasUsed, epoch, keepsCopy);
+    const { id, lineage } = isRetry ? shard.copy : await this.#startHistory(origin, epoch, wasUsed);
     this.#createdCopy = stored === undefined ? id : undefined;
-    // The record or the copy may have changed during the wait. Each stored record is a new object.
-    if (records.get(shard.number) !== stored || shard.copy.id !== id) return false;
+    const hasChangedMeanwhile = records.get(shard.number) !== stored || shard.copy.id !== id;
+    if (hasChangedMeanwhile) return false;
+
     // The lost copies may have granted a read lease, which the new term must wait out.
     if (stored !== undefined) replicator.reads.leases.recall(host.now());
     const isWritten = await records.write(shard.number, {
@@ -263,16 +275,14 @@ export class ShardRecovery {
       lineage,
       members: [{ node: view.self, copy: id }],
       peak: 1,
-      unused: isUnused || undefined,
-      shards: definition.shards,
-      durability: definition.durability,
-      ...definition.partitioned && { partitioned: true },
+      unused: awaitsFirstBackups || undefined,
+      ...this.#definedFields,
     }, signal);
     if (isWritten && wasUsed) {
       host.log.warn("Restarted a shard whose in-sync copies were lost.", {
         log: definition.name,
         shard: shard.number,
-        from: keepsCopy ? "this node's older copy" : "an empty state",
+        from: origin === "ownCopy" ? "this node's older copy" : "an empty state",
       });
     }
     return isWritten;
@@ -280,12 +290,13 @@ export class ShardRecovery {
 
   /** Gives this node's copy a new history, and returns the ids of both. */
   async #startHistory(
-    wasUsed: boolean,
+    origin: Origin,
     epoch: number,
-    keepsCopy: boolean,
+    wasUsed: boolean,
   ): Promise<{ id: number; lineage: number }> {
     const { host, replicator } = this.#context;
     const shard = this.#shard;
+    const keepsCopy = origin === "ownCopy";
     const isLoss = wasUsed && replicator.isDurable;
     const lineage = isLoss ? lineageAfterLoss(randomId(host)) : randomId(host);
     const id = keepsCopy ? shard.copy.id : randomId(host);
