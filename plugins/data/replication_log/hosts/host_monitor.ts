@@ -67,13 +67,10 @@ interface Tracked {
   askedMs: number;
   /** When it was last heard, or when tracking began. */
   heardMs: number;
-  /**
-   * Since when it is watched. Earlier silence does not count, since the host had no reason to ping
-   * often. Infinity means "not watched", and `#checkSilence` replaces that with the present time.
-   */
-  watchedSinceMs: number;
+  /** Set while it is watched. Earlier silence does not count: it had no reason to ping often. */
+  watchedSinceMs: number | undefined;
   /** True once its current silence has passed half the timeout, so that it gets only one alert. */
-  isReported: boolean;
+  isSuspect: boolean;
   /**
    * The logs that work there, and that the policy lets it host. Undefined before its first status.
    */
@@ -83,9 +80,8 @@ interface Tracked {
   versions?: ReadonlyMap<string, number>;
   readOptions?: ReadonlyMap<string, string>;
   isDiskShort?: boolean;
-  isDown: boolean;
-  /** True if silence was the first sign that it is down. */
-  isSilent: boolean;
+  /** "alive", or the first sign that it is down: silence, or else a leave or a failed dial. */
+  verdict: "alive" | "silent" | "ended";
   /** Its last status, if that was a ping, and the revision of the policy that filtered its logs. */
   lastPing?: { readonly checksum: number; readonly policy: number } | undefined;
   /** When each log was first found not to work there. */
@@ -131,14 +127,14 @@ export class HostMonitor implements Disposable {
       channel.handle(statusType, (link, _name, body) => this.#receive(link, body), answer),
     );
     this.#owned.use(host.on(dialUnanswered, (node) => {
-      if (!channel.isLinked(node)) this.#setDown(node);
+      if (!channel.isLinked(node)) this.#setDown(node, "ended");
     }));
     this.#owned.use(host.on(peerDown, ({ peer, left }) => {
-      if (left) this.#setDown(peer.id);
+      if (left) this.#setDown(peer.id, "ended");
       else if (this.#tracked.has(peer.id)) channel.dial(peer.id);
     }));
     this.#owned.use(host.on(peerUp, ({ id }) => {
-      if (this.#tracked.has(id)) this.#send(id, this.#status.encode(true));
+      if (this.#tracked.has(id)) this.#sendPing(id);
     }));
   }
 
@@ -149,10 +145,10 @@ export class HostMonitor implements Disposable {
     tracked.askedMs = nowMs;
     if (wasIgnored) {
       tracked.watchedSinceMs = nowMs;
-      this.#send(node, this.#status.encode(true));
+      this.#sendPing(node);
     }
     let state: HostState | undefined;
-    if (!tracked.isDown) state = tracked.logs === undefined ? "unknown" : tracked.logs.get(log);
+    if (isAlive(tracked)) state = tracked.logs === undefined ? "unknown" : tracked.logs.get(log);
     if (state !== undefined) {
       tracked.downSince.delete(log);
       return state;
@@ -166,20 +162,19 @@ export class HostMonitor implements Disposable {
    * longer lists the log. Mere silence does not count.
    */
   hasEnded(node: string, log: string): boolean {
-    const tracked = this.#tracked.get(node);
-    return tracked?.isDown ? !tracked.isSilent : tracked?.logs?.has(log) === false;
+    return this.#tracked.get(node)?.verdict === "ended" || this.answersWithout(node, log);
   }
 
   /** True if a host answers, but does not list the log. */
   answersWithout(node: string, log: string): boolean {
     const tracked = this.#tracked.get(node);
-    return tracked?.isDown === false && tracked.logs?.has(log) === false;
+    return tracked?.verdict === "alive" && tracked.logs?.has(log) === false;
   }
 
   /** True if a host answers, and its program does not even try to host the log. */
   hasRetired(node: string, log: string): boolean {
     const tracked = this.#tracked.get(node);
-    return tracked?.isDown === false && tracked.versions?.has(log) === false;
+    return tracked?.verdict === "alive" && tracked.versions?.has(log) === false;
   }
 
   /** Returns the release that a host named in its last status. */
@@ -250,41 +245,45 @@ export class HostMonitor implements Disposable {
     this.#send(node, encode({ slow: log }));
   }
 
-  /** Sends the pings and finds the silent hosts. */
+  /** Measures the disk, sends the pings, and finds the silent hosts. */
   tick(periodMs: number): void {
-    const { host, config } = this.#dependencies;
-    const nowMs = host.now();
-    // A pause of this process does not count as silence of the other hosts.
-    const stalledMs = Math.max(0, nowMs - this.#lastTickMs - 2 * periodMs);
+    const nowMs = this.#dependencies.host.now();
+    // A tick that is over a period late shows that this process was paused.
+    const pausedMs = Math.max(0, nowMs - this.#lastTickMs - 2 * periodMs);
     this.#lastTickMs = nowMs;
-    if (this.#isBelowReserve() !== this.#status.isDiskShort) this.announce();
-    this.#isNearlyFull = this.#status.isDiskShort && isNearlyFull(this.#dependencies.disk);
-    if (this.#status.isDiskShort) this.#freeBytes = this.#dependencies.disk?.freeBytes?.() ?? 0;
-    // Even a host that is not watched pings every `rareTicks`.
-    const missedRarePingMs = (rareTicks + 2) * periodMs;
-    const pinged: { node: string; tracked: Tracked }[] = [];
+    this.#measureDisk();
+    const ofInterest: { node: string; tracked: Tracked }[] = [];
     for (const [node, tracked] of this.#tracked) {
-      tracked.heardMs = Math.min(nowMs, tracked.heardMs + stalledMs);
-      tracked.watchedSinceMs += stalledMs;
-      if (isOfInterest(tracked, nowMs - stalledMs)) pinged.push({ node, tracked });
-      else if (nowMs - tracked.heardMs > Math.max(missedRarePingMs, config.failureTimeout)) {
-        this.#tracked.delete(node);
-      }
+      discountPause(tracked, pausedMs, nowMs);
+      if (isOfInterest(tracked, nowMs - pausedMs)) ofInterest.push({ node, tracked });
+      else this.#forgetIfSilent(node, nowMs - tracked.heardMs, periodMs);
     }
-    if (pinged.length === 0) return;
-    const running = pinged.filter(({ tracked }) => !tracked.isDown && hasAnswered(tracked));
+    if (ofInterest.length === 0) return;
+    const running = ofInterest.filter(({ tracked }) => isAlive(tracked) && hasAnswered(tracked));
     this.#schedule.tick(running.map(({ node, tracked }) => ({ node, logs: tracked.logs! })));
     const ping = this.#status.periodicPing();
-    for (const { node, tracked } of pinged) {
-      if (nowMs - tracked.heardMs > missedRarePingMs) this.#schedule.watch(node);
+    for (const { node, tracked } of ofInterest) {
+      if (nowMs - tracked.heardMs > rarePingOverdueMs(periodMs)) this.#schedule.watch(node);
       if (this.#schedule.isDue(node)) this.#send(node, ping);
       if (this.#schedule.isWatched(node)) this.#checkSilence(node, tracked, periodMs);
-      else tracked.watchedSinceMs = Infinity;
+      else tracked.watchedSinceMs = undefined;
     }
   }
 
   [Symbol.dispose](): void {
     this.#owned.dispose();
+  }
+
+  #measureDisk(): void {
+    const { disk } = this.#dependencies;
+    if (this.#isBelowReserve() !== this.#status.isDiskShort) this.announce();
+    this.#isNearlyFull = this.#status.isDiskShort && isNearlyFull(disk);
+    if (this.#status.isDiskShort) this.#freeBytes = disk?.freeBytes?.() ?? 0;
+  }
+
+  #forgetIfSilent(node: string, silentMs: number, periodMs: number): void {
+    const limitMs = Math.max(rarePingOverdueMs(periodMs), this.#dependencies.config.failureTimeout);
+    if (silentMs > limitMs) this.#tracked.delete(node);
   }
 
   /**
@@ -293,18 +292,18 @@ export class HostMonitor implements Disposable {
   #checkSilence(node: string, tracked: Tracked, periodMs: number): void {
     const { failureTimeout } = this.#dependencies.config;
     const nowMs = this.#lastTickMs;
-    tracked.watchedSinceMs = Math.min(tracked.watchedSinceMs, nowMs);
+    tracked.watchedSinceMs = Math.min(tracked.watchedSinceMs ?? nowMs, nowMs);
     // The host may not be watching this node, and then sends no frequent pings by itself. So it is
     // asked once a ping is half a period late.
     if (nowMs - tracked.heardMs > 1.5 * periodMs && hasAnswered(tracked)) this.#askForStatus(node);
     const silentMs = nowMs - Math.max(tracked.heardMs, tracked.watchedSinceMs);
     const isHalfTimedOut = silentMs > failureTimeout / 2;
     const hostsLogs = (tracked.logs?.size ?? 0) > 0;
-    if (isHalfTimedOut && !tracked.isReported && hostsLogs && this.#schedule.isNeighbour(node)) {
+    if (isHalfTimedOut && !tracked.isSuspect && hostsLogs && this.#schedule.isNeighbour(node)) {
       for (const other of this.#schedule.audience) this.#send(other, encode({ silent: node }));
     }
-    tracked.isReported = isHalfTimedOut;
-    if (silentMs > failureTimeout) this.#setDown(node, true);
+    tracked.isSuspect = isHalfTimedOut;
+    if (silentMs > failureTimeout) this.#setDown(node, "silent");
   }
 
   /**
@@ -317,9 +316,17 @@ export class HostMonitor implements Disposable {
     if (tracked === undefined || !isFromHost) return;
     this.#schedule.watch(node);
     // A host that is already watched keeps its own timing.
-    if (tracked.watchedSinceMs !== Infinity) return;
+    if (tracked.watchedSinceMs !== undefined) return;
     tracked.watchedSinceMs = host.now() - config.failureTimeout / 2;
     this.#askForStatus(node);
+  }
+
+  #sendPing(node: string): void {
+    this.#send(node, this.#status.encode(true));
+  }
+
+  #sendStatus(node: string): void {
+    this.#send(node, this.#status.encode(false));
   }
 
   #askForStatus(node: string): void {
@@ -335,19 +342,17 @@ export class HostMonitor implements Disposable {
       askedMs: -Infinity,
       heardMs: nowMs,
       watchedSinceMs: nowMs,
-      isReported: false,
+      isSuspect: false,
       logs: undefined,
-      isDown: false,
-      isSilent: false,
+      verdict: "alive",
       downSince: new Map(),
     }));
   }
 
-  #setDown(node: string, isSilent = false): void {
+  #setDown(node: string, verdict: "silent" | "ended"): void {
     const tracked = this.#tracked.get(node);
-    if (tracked === undefined || tracked.isDown) return;
-    tracked.isDown = true;
-    tracked.isSilent = isSilent;
+    if (tracked === undefined || !isAlive(tracked)) return;
+    tracked.verdict = verdict;
     this.#dependencies.changed();
   }
 
@@ -357,15 +362,19 @@ export class HostMonitor implements Disposable {
 
   #receive(link: PeerLink, body: Uint8Array): void {
     const node = link.peer.id;
-    // An unchanged ping comes in two forms. Sent whole, it is recognised here without decoding it.
-    // Sent as a `checksum` message, it is recognised in the last line, or else asked for in full.
+    // An unchanged ping that is sent whole is recognised without decoding it.
     if (this.#acceptRepeatedPing(node, crc32(body))) return;
     const message = decode(body) as Readonly<Record<string, unknown>>;
-    if (message.repeat === true) this.#send(node, this.#status.encode(true));
+    if (message.repeat === true) this.#sendPing(node);
     else if (typeof message.silent === "string") this.#handleAlert(node, message.silent);
     else if (typeof message.slow === "string") this.#handleSlowReport(link, message.slow);
-    else if (message.checksum === undefined) this.#handleStatus(link, message, crc32(body));
-    else if (!this.#acceptRepeatedPing(node, message.checksum)) this.#askForStatus(node);
+    else if (message.checksum !== undefined) this.#handleChecksum(node, message.checksum);
+    else this.#handleStatus(link, message, crc32(body));
+  }
+
+  #handleChecksum(node: string, checksum: unknown): void {
+    const isAccepted = this.#acceptRepeatedPing(node, checksum);
+    if (!isAccepted) this.#askForStatus(node);
   }
 
   #handleSlowReport({ peer }: PeerLink, log: string): void {
@@ -380,13 +389,13 @@ export class HostMonitor implements Disposable {
   #acceptRepeatedPing(node: string, checksum: unknown): boolean {
     const { host, policy } = this.#dependencies;
     const tracked = this.#tracked.get(node);
-    if (tracked?.lastPing === undefined || tracked.isDown) return false;
+    if (tracked?.lastPing === undefined || !isAlive(tracked)) return false;
     if (tracked.lastPing.checksum !== checksum || tracked.lastPing.policy !== policy.revision) {
       return false;
     }
     tracked.heardMs = host.now();
     // A host that this node pings hears from it anyway.
-    if (!isOfInterest(tracked, tracked.heardMs)) this.#send(node, this.#status.encode(false));
+    if (!isOfInterest(tracked, tracked.heardMs)) this.#sendStatus(node);
     return true;
   }
 
@@ -397,37 +406,53 @@ export class HostMonitor implements Disposable {
     const nowMs = host.now();
     // A node with no logs to report answers pings, but does not start to track their senders.
     if (!this.#tracked.has(peer.id) && this.#status.isEmpty) {
-      if (ping) this.#send(peer.id, this.#status.encode(false));
+      if (ping) this.#sendStatus(peer.id);
       return;
     }
     const tracked = this.#track(peer.id, nowMs);
-    const affectsAllLogs = tracked.isDown || !hasAnswered(tracked) ||
+    const affectsAllLogs = !isAlive(tracked) || !hasAnswered(tracked) ||
       tracked.release !== release || tracked.isDiskShort !== isDiskShort;
-    const before = tracked.logs;
-    const after = new Map(logs.filter(([name]) => !policy.refusal(peer, "host", logOf(name))));
+    const allowed = new Map(logs.filter(([name]) => !policy.refusal(peer, "host", logOf(name))));
+    const changedLogs = differingLogs(tracked.logs, allowed);
     tracked.heardMs = nowMs;
-    tracked.isDown = false;
+    tracked.verdict = "alive";
     tracked.release = release;
     tracked.isDiskShort = isDiskShort;
     tracked.versions = new Map(versions);
     tracked.readOptions = new Map(readOptions);
-    tracked.logs = after;
+    tracked.logs = allowed;
     tracked.lastPing = ping ? { checksum, policy: policy.revision } : undefined;
-    const names = new Set([...before?.keys() ?? [], ...after.keys()]);
-    const differing = [...names].filter((name) => before?.get(name) !== after.get(name));
-    const isNews = affectsAllLogs || differing.length > 0;
+    const isNews = affectsAllLogs || changedLogs.length > 0;
     // A host of interest gets this node's pings anyway, so it is answered only if it has news.
-    if (ping && (isNews || !isOfInterest(tracked, nowMs))) {
-      this.#send(peer.id, this.#status.encode(false));
-    }
+    if (ping && (isNews || !isOfInterest(tracked, nowMs))) this.#sendStatus(peer.id);
     if (affectsAllLogs) changed();
-    else differing.forEach((name) => changed(name));
+    else changedLogs.forEach((name) => changed(name));
   }
 }
 
 /** True if placement has recently asked for a host's state, so that this node pings it. */
 function isOfInterest({ askedMs }: Tracked, nowMs: number): boolean {
   return nowMs - askedMs <= interestMs;
+}
+
+/** Even a host that is not watched pings every `rareTicks`. It gets two more periods. */
+function rarePingOverdueMs(periodMs: number): number {
+  return (rareTicks + 2) * periodMs;
+}
+
+/** Keeps a pause of this process from counting as silence of another host. */
+function discountPause(tracked: Tracked, pausedMs: number, nowMs: number): void {
+  tracked.heardMs = Math.min(nowMs, tracked.heardMs + pausedMs);
+  if (tracked.watchedSinceMs !== undefined) tracked.watchedSinceMs += pausedMs;
+}
+
+function differingLogs(before: Tracked["logs"], after: ReadonlyMap<string, OwnState>): string[] {
+  const names = new Set([...before?.keys() ?? [], ...after.keys()]);
+  return [...names].filter((name) => before?.get(name) !== after.get(name));
+}
+
+function isAlive({ verdict }: Tracked): boolean {
+  return verdict === "alive";
 }
 
 function hasAnswered({ logs }: Tracked): boolean {
