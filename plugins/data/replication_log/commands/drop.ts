@@ -4,10 +4,10 @@
  *
  * The log's drop record passes through two phases, each by compare-and-set:
  *
- * 1. `proposed`: any running host vetoes it. No shard's record can change before that, so a host that
- *    starts meanwhile cannot acknowledge a write that the drop then deletes.
- * 2. `deleting`: the generation has risen. The other records may need several transactions to delete.
- *    After an interruption, the next drop or the next host finishes that.
+ * 1. `proposed`: any running host vetoes it. No shard's record can change before that, so a host
+ *    that starts meanwhile cannot acknowledge a write that the drop then deletes.
+ * 2. `deleting`: the generation has risen. The other records may need several transactions to
+ *    delete. After an interruption, the next drop or the next host finishes that.
  */
 import { MycnetError } from "../../../../core/mod.ts";
 import { stillHosted } from "../../../shared/shards/log_generation.ts";
@@ -28,26 +28,31 @@ export async function dropLog(dependencies: OperationDependencies, name: string)
       remedy: "Run the command on a full node (sclerotia).",
     });
   }
-  const read = async (): Promise<LogRecords> => {
-    const logs = (await readRecords(dependencies))
-      .filter((it) => it.shards !== undefined || it.hosts.length > 0 || it.drop.phase);
-    const records = logs.find((it) => it.name === name);
-    if (records === undefined) throw noSuchLog(name, logs);
-    return records;
-  };
-  const records = await read();
-  if (records.drop.phase !== "deleting") {
+  const records = await readLog(dependencies, name);
+  const wasInterrupted = records.drop.phase === "deleting";
+  if (!wasInterrupted) {
     const isAgreed = await proposeDrop(dependencies, records);
-    if (!isAgreed) {
-      const { vetoedBy } = (await read()).drop;
-      if (vetoedBy !== undefined) throw stillHosted(name, [vetoedBy]);
-      throw new MycnetError("conflict", `another drop of "${name}" is in progress`, {
-        remedy: "Check its result with `mycnet sessions`.",
-      });
-    }
+    if (!isAgreed) throw refusalOf(await readLog(dependencies, name));
   }
   await records.finishDrop(signal);
   host.log.warn("An operator dropped a session type or log.", { log: name });
+}
+
+/** Reads the records of a log. Throws unless it has shards, hosts or an unfinished drop. */
+async function readLog(dependencies: OperationDependencies, name: string): Promise<LogRecords> {
+  const logs = (await readRecords(dependencies))
+    .filter((it) => it.shards !== undefined || it.hosts.length > 0 || it.drop.phase);
+  const records = logs.find((it) => it.name === name);
+  if (records === undefined) throw noSuchLog(name, logs);
+  return records;
+}
+
+/** Says why a proposal has failed, from the records after it. */
+function refusalOf({ name, drop }: LogRecords): Error {
+  if (drop.vetoedBy !== undefined) return stillHosted(name, [drop.vetoedBy]);
+  return new MycnetError("conflict", `another drop of "${name}" is in progress`, {
+    remedy: "Check its result with `mycnet sessions`.",
+  });
 }
 
 /**

@@ -68,7 +68,7 @@ export interface GenerationsDependencies {
 export class LogGenerations implements HostedLog {
   readonly definition: CompleteDefinition;
   readonly #dependencies: GenerationsDependencies;
-  readonly #log: RateLimitedLogger;
+  readonly #logger: RateLimitedLogger;
   /** The open generations, by `layoutId`. */
   readonly #open = new Map<number, LogHost>();
   readonly #stopped = new AbortController();
@@ -84,9 +84,9 @@ export class LogGenerations implements HostedLog {
   constructor(dependencies: GenerationsDependencies) {
     this.#dependencies = dependencies;
     this.definition = dependencies.definition;
-    this.#log = new RateLimitedLogger(dependencies.host);
+    this.#logger = new RateLimitedLogger(dependencies.host);
     this.#knownLayout = dependencies.swept?.layout;
-    this.#serving = this.#start(undefined, (stored) => this.#chooseDefinedGeneration(stored));
+    this.#serving = this.#startDefined((journalled) => this.#chooseDefinedGeneration(journalled));
     this.#recordsWatch = dependencies.records.onChange(() => this.#reconcile());
   }
 
@@ -107,8 +107,8 @@ export class LogGenerations implements HostedLog {
     await Promise.all(Array.from(this.#open.values(), (it) => it[Symbol.asyncDispose]()));
   }
 
-  /** The layout that serves. If the records are older than `#knownLayout`, that one counts. */
-  get #layout(): ShardLayout | undefined {
+  /** The layout that should serve. It is `#knownLayout` if the records are older than that. */
+  get #currentLayout(): ShardLayout | undefined {
     const { drop } = this.#dependencies.records;
     return layoutId(this.#knownLayout) > drop.generation ? this.#knownLayout : drop.layout;
   }
@@ -124,7 +124,7 @@ export class LogGenerations implements HostedLog {
     if (layoutId(inFile) > layoutId(this.#knownLayout)) this.#knownLayout = inFile;
     const withoutLayout = [records.drop, swept].filter((it) => it?.layout === undefined);
     const latestDefined = Math.max(journalled, ...withoutLayout.map((it) => it?.generation ?? 0));
-    if (layoutId(this.#layout) > latestDefined) return undefined;
+    if (layoutId(this.#currentLayout) > latestDefined) return undefined;
     this.#knownLayout = undefined; // A drop has ended any resharded generation.
     return latestDefined;
   }
@@ -133,50 +133,65 @@ export class LogGenerations implements HostedLog {
   #reconcile(): void {
     const { records, isClosing } = this.#dependencies;
     if (this.#stopped.signal.aborted || isClosing()) return;
-    const layout = this.#layout;
-    const servingId = layoutId(layout);
+    const layout = this.#currentLayout;
+    const currentId = layoutId(layout);
     const { plan } = records.drop;
     for (const [id, log] of this.#open) {
-      const hasEnded = id !== definedId && id !== servingId && id !== plan?.generation;
+      const hasEnded = id !== definedId && id !== currentId && id !== plan?.generation;
       if (hasEnded) log.abandon();
     }
-    // A defined generation that is over closes by itself, and this method then runs again.
-    if (!this.#open.has(servingId) && !this.#open.has(definedId)) {
-      this.#start(layout, () => records.drop.layout ? undefined : records.drop.generation);
-    }
-    this.#serving = this.#open.get(servingId) ?? this.#serving;
-    const isPlanned = plan !== undefined && plan.generation > servingId;
-    if (isPlanned && !this.#open.has(plan.generation) && !this.#serving.hasOtherDefinition) {
-      this.#start(plan, () => undefined);
-    }
-    if (this.#open.has(servingId)) this.#knownLayout = layout;
+    this.#openCurrent(layout);
+    this.#serving = this.#open.get(currentId) ?? this.#serving;
+    if (plan !== undefined && plan.generation > currentId) this.#openPlanned(plan);
+    if (this.#open.has(currentId)) this.#knownLayout = layout;
     this.#writeIfDue();
   }
 
-  /** @param chooseGeneration is only called for the defined generation. */
-  #start(
-    layout: ShardLayout | undefined,
-    chooseGeneration: GenerationParts["chooseGeneration"],
-  ): LogHost {
-    const { definition, records, follow, start, retire } = this.#dependencies;
+  #openCurrent(layout: ShardLayout | undefined): void {
+    const { records } = this.#dependencies;
+    // A defined generation that is over closes by itself first, and `#reconcile` then runs again.
+    if (this.#open.has(layoutId(layout)) || this.#open.has(definedId)) return;
+    if (layout !== undefined) this.#startResharded(layout);
+    else this.#startDefined(() => records.drop.layout ? undefined : records.drop.generation);
+  }
+
+  #openPlanned(plan: ShardLayout): void {
+    if (this.#open.has(plan.generation) || this.#serving.hasOtherDefinition) return;
+    this.#startResharded(plan);
+  }
+
+  #startDefined(chooseGeneration: GenerationParts["chooseGeneration"]): LogHost {
+    const { definition, records, start } = this.#dependencies;
+    const closed = () => this.#handleClosed(undefined);
+    const log = start({ definition, layout: undefined, records, chooseGeneration, closed });
+    this.#open.set(definedId, log);
+    return log;
+  }
+
+  #startResharded(layout: ShardLayout): void {
+    const { definition, records, follow, start } = this.#dependencies;
     const watched = new AbortController();
     // `#startNextWrite` writes through `records`, which must then watch for restores of the store.
     // While the defined generation is open, it runs that watch.
-    if (layout !== undefined) records.watchAsWriter(watched.signal);
+    records.watchAsWriter(watched.signal);
     const log = start({
-      definition: layout === undefined ? definition : withLayout(definition, layout),
+      definition: withLayout(definition, layout),
       layout,
-      records: layout === undefined ? records : follow(layout, watched.signal),
-      chooseGeneration: layout === undefined ? chooseGeneration : () => layout.generation,
+      records: follow(layout, watched.signal),
+      chooseGeneration: () => layout.generation,
       closed: () => {
         watched.abort();
-        this.#open.delete(layoutId(layout));
-        if (!this.#stopped.signal.aborted) retire?.(layout).catch((it) => this.#logFailure(it));
-        this.#reconcile();
+        this.#handleClosed(layout);
       },
     });
     this.#open.set(layoutId(layout), log);
-    return log;
+  }
+
+  #handleClosed(layout: ShardLayout | undefined): void {
+    const { retire } = this.#dependencies;
+    this.#open.delete(layoutId(layout));
+    if (!this.#stopped.signal.aborted) retire?.(layout).catch((it) => this.#logFailure(it));
+    this.#reconcile();
   }
 
   #writeIfDue(): void {
@@ -214,7 +229,7 @@ export class LogGenerations implements HostedLog {
   #logFailure(error: unknown): void {
     if (this.#stopped.signal.aborted) return;
     const fields = { log: this.definition.name, ...errorFields(error) };
-    this.#log.say("warn", "Could not clean up after a change of a log's shards.", fields);
+    this.#logger.say("warn", "Could not clean up after a change of a log's shards.", fields);
   }
 }
 

@@ -17,6 +17,12 @@ import { answerDrop } from "./drop_answer.ts";
 /** The pause before a disk that was not available is opened again, in ms. */
 const reopenMs = 1000;
 
+/** What the attempts to open the copies have opened so far. A retry keeps it. */
+interface OpenedParts {
+  hasJournal: boolean;
+  readonly states: ShardState[];
+}
+
 /** The copies of one generation of a log. */
 export class LocalCopies {
   readonly #log: LogContext;
@@ -67,28 +73,11 @@ export class LocalCopies {
 
   /** Opens the journal and the states, and retries while the disk is not available. */
   async open(): Promise<void> {
-    const { host, signal, replicator, definition } = this.#log;
-    const { storage, layout, chooseGeneration, open: openState } = this.#log.dependencies;
-    // A retry keeps what earlier attempts have opened.
-    const states: ShardState[] = [];
-    let hasJournal = false;
+    const { host, signal } = this.#log;
+    const opened: OpenedParts = { hasJournal: false, states: [] };
     while (!signal.aborted) {
       try {
-        // The journal is read without waiting for the records, which rarely name another
-        // generation.
-        this.generation ??= await chooseGeneration(
-          storage ? await latestGeneration(storage.store, definition.name) : 0,
-        );
-        // A resharding has replaced the shards of the program's definition.
-        if (this.generation === undefined) return this.abandonGeneration();
-        if (!hasJournal) await replicator.open(this.generation, layout !== undefined);
-        hasJournal = true;
-        while (states.length < replicator.shards.length) {
-          states.push(await openState(states.length, this.generation, layout));
-        }
-        // Under another definition the states would not match, and the copies would count as lost.
-        if (this.mismatch === undefined && !signal.aborted) await replicator.attach(states);
-        return this.#finishOpening();
+        return await this.#openRemaining(opened);
       } catch (error) {
         this.#reportOpenFailure(error);
         const mayRecover = codeOf(error) === "unavailable" || codeOf(error) === "already_exists";
@@ -96,6 +85,25 @@ export class LocalCopies {
         await host.sleep(reopenMs, signal).catch(() => {});
       }
     }
+  }
+
+  async #openRemaining(opened: OpenedParts): Promise<void> {
+    const { signal, replicator, definition } = this.#log;
+    const { storage, layout, chooseGeneration, open: openState } = this.#log.dependencies;
+    // The journal is read without waiting for the records, which rarely name another generation.
+    this.generation ??= await chooseGeneration(
+      storage ? await latestGeneration(storage.store, definition.name) : 0,
+    );
+    // A resharding has replaced the shards of the program's definition.
+    if (this.generation === undefined) return this.abandonGeneration();
+    if (!opened.hasJournal) await replicator.open(this.generation, layout !== undefined);
+    opened.hasJournal = true;
+    for (let shard = opened.states.length; shard < replicator.shards.length; shard++) {
+      opened.states.push(await openState(shard, this.generation, layout));
+    }
+    // Under another definition the states would not match, and the copies would count as lost.
+    if (this.mismatch === undefined && !signal.aborted) await replicator.attach(opened.states);
+    this.#finishOpening();
   }
 
   #finishOpening(): void {

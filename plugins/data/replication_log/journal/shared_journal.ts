@@ -206,8 +206,7 @@ export class SharedJournal implements AsyncDisposable {
   resume(name: string, member: JournalMember): boolean {
     const closed = this.#closed.get(name);
     if (!closed?.canResume || this.#unconfirmedUnparks.has(name)) return false;
-    this.#closed.delete(name);
-    this.#cache.delete(name);
+    this.#forgetClosed(name);
     this.#members.set(name, { member, neededFrom: closed.neededFrom, isSummarized: true });
     return true;
   }
@@ -219,31 +218,11 @@ export class SharedJournal implements AsyncDisposable {
    * @throws `unavailable` if the disk is full. After any failure, call {@linkcode leave}.
    */
   async join(name: string, member: JournalMember, options: JoinOptions): Promise<boolean> {
-    const { isContinued, signal } = options;
-    const { journal, membership, hasEarlierWrites } = await this.#fileOperations.take(async () => {
-      signal.throwIfAborted();
-      const journal = await this.#open();
-      const { segments } = journal;
-      // On a full disk, the summary may still fit in the open segment. The log can then be read.
-      const fitsOpenSegment = isContinued && summaryBytes(member) < segments.freeBytes;
-      if (!fitsOpenSegment) await segments.checkRoom();
-      const closed = this.#closed.get(name);
-      const mayBeParked = this.#unconfirmedUnparks.has(name) || await this.#isParked(name);
-      // A parked file overrides the journal, so the journal's writes count only without one.
-      const hasEarlierWrites = closed !== undefined && isContinued && !mayBeParked;
-      // The new summary discards the log's writes. Parking keeps them until its checkpoint is
-      // stored.
-      if (closed !== undefined && !hasEarlierWrites) await this.#park(name);
-      signal.throwIfAborted();
-      const neededFrom = hasEarlierWrites ? closed.neededFrom : segments.segment;
-      const membership: Membership = { member, neededFrom, isSummarized: false };
-      this.#closed.delete(name);
-      this.#cache.delete(name);
-      this.#members.set(name, membership);
-      return { journal, membership, hasEarlierWrites };
-    });
+    const { journal, membership, hasEarlierWrites } = await this.#fileOperations.take(() =>
+      this.#admit(name, member, options)
+    );
     for (const section of summarySections(name, member, hasEarlierWrites)) {
-      signal.throwIfAborted();
+      options.signal.throwIfAborted();
       await journal.append(encodeSections(journal.version, [section]));
     }
     membership.isSummarized = true;
@@ -316,25 +295,19 @@ export class SharedJournal implements AsyncDisposable {
   /** Removes all writes of dropped logs from the disk, by replacing every segment. */
   async erase(names: readonly string[]): Promise<void> {
     await using _use = this.use();
-    const journal = await this.#fileOperations.take(async () => {
-      await this.#openExisting();
-      for (const name of names) this.#closed.delete(name);
-      // The steps that need no free space come first, since the disk may be full.
-      await removeDamagedJournal(this.#store, sharedName);
-      if (this.journal !== undefined) await this.#deleteUnneededSegments();
-      return this.journal;
-    });
+    const journal = await this.#fileOperations.take(() => this.#eraseWithoutWriting(names));
     if (journal === undefined) return;
-    // An empty record starts a new segment. All other logs must then stop needing the older ones.
     await this.#withEraseTimeout(journal.segments.endSegment());
-    await this.#withEraseTimeout(journal.append(Uint8Array.of(journal.version)));
-    const { segment } = journal.segments;
+    const emptyRecord = Uint8Array.of(journal.version);
+    await this.#withEraseTimeout(journal.append(emptyRecord));
+    // That record has started a segment. All other logs must now stop needing the older ones.
+    const cleanSegment = journal.segments.segment;
     await Promise.all([...this.#members.keys()].map((it) => this.#compactOrEvict(it)));
     await this.#fileOperations.take(async () => {
-      await this.#parkAll((it) => it.neededFrom < segment);
+      await this.#parkAll((it) => it.neededFrom < cleanSegment);
       await this.#deleteUnneededSegments();
     });
-    if (journal.segments.firstSegment >= segment) return;
+    if (journal.segments.firstSegment >= cleanSegment) return;
     throw new MycnetError("conflict", "a log still needs the older segments");
   }
 
@@ -366,6 +339,44 @@ export class SharedJournal implements AsyncDisposable {
       this.#closed.clear();
       this.#cache.clear();
     });
+  }
+
+  /** Makes a log a member that has no summary yet. Run it among the file operations. */
+  async #admit(name: string, member: JournalMember, { isContinued, signal }: JoinOptions) {
+    signal.throwIfAborted();
+    const journal = await this.#open();
+    const { segments } = journal;
+    // On a full disk, the summary may still fit in the open segment. The log can then be read.
+    const fitsOpenSegment = isContinued && summaryBytes(member) < segments.freeBytes;
+    if (!fitsOpenSegment) await segments.checkRoom();
+
+    const closed = this.#closed.get(name);
+    const hasParkedFile = this.#unconfirmedUnparks.has(name) || await this.#isParked(name);
+    // A parked file overrides the journal, so the journal's writes count only without one.
+    const hasEarlierWrites = closed !== undefined && isContinued && !hasParkedFile;
+    // The new summary discards the log's writes. Parking keeps them until its checkpoint is stored.
+    if (closed !== undefined && !hasEarlierWrites) await this.#park(name);
+
+    signal.throwIfAborted();
+    const neededFrom = hasEarlierWrites ? closed.neededFrom : segments.segment;
+    const membership: Membership = { member, neededFrom, isSummarized: false };
+    this.#forgetClosed(name);
+    this.#members.set(name, membership);
+    return { journal, membership, hasEarlierWrites };
+  }
+
+  #forgetClosed(name: string): void {
+    this.#closed.delete(name);
+    this.#cache.delete(name);
+  }
+
+  /** The part of `erase` that works on a full disk too. Returns the journal, if there is one. */
+  async #eraseWithoutWriting(names: readonly string[]): Promise<ShardJournal | undefined> {
+    await this.#openExisting();
+    for (const name of names) this.#closed.delete(name);
+    await removeDamagedJournal(this.#store, sharedName);
+    if (this.journal !== undefined) await this.#deleteUnneededSegments();
+    return this.journal;
   }
 
   async #withEraseTimeout(work: Promise<void>): Promise<void> {
@@ -506,8 +517,7 @@ export class SharedJournal implements AsyncDisposable {
   async #park(name: string): Promise<void> {
     this.#closed.get(name)!.canResume = false;
     await this.#writeParked(name, () => this.#rereadClosed(name));
-    this.#closed.delete(name);
-    this.#cache.delete(name);
+    this.#forgetClosed(name);
   }
 
   async #parkAll(isDue: (closed: ClosedLog) => boolean): Promise<void> {

@@ -61,6 +61,27 @@ type StopReport = z.infer<typeof reportSchema>;
 /** The report assumed for a node that has never answered in time. A job may be blocking it. */
 const unheard: StopReport = { isStopping: false, hasWork: true };
 
+/** The time at which a node stops, even if work goes on. */
+class StopDeadline {
+  atMs: number;
+  /** Another node may get its signal later, let its work run, and then hand its jobs back. */
+  readonly #drainMs: number;
+  readonly #extendUntilMs: number;
+
+  constructor(sinceMs: number, workMs: number) {
+    this.#drainMs = signalSpreadMs + workMs + handBackMs;
+    this.#extendUntilMs = sinceMs + maxClosingMs;
+    this.atMs = sinceMs + this.#drainMs;
+  }
+
+  /** A node that is closing its ports has its whole drain to come, and long work its hand-back. */
+  extendFor(working: readonly StopReport[], nowMs: number): void {
+    const fromMs = Math.min(nowMs, this.#extendUntilMs);
+    if (working.some((it) => it.isClosingPorts)) this.atMs = fromMs + this.#drainMs;
+    if (working.some((it) => it.hasLongWork)) this.atMs = Math.max(this.atMs, fromMs + handBackMs);
+  }
+}
+
 /** The dependencies of {@linkcode JointStop}. */
 export interface JointStopDependencies {
   readonly host: Host;
@@ -109,31 +130,25 @@ export class JointStop implements Disposable {
     if (this.#phase === "running") this.#phase = "stopping";
     if (identity.self.type !== "sclerotia" && hosted.size === 0 && !busy.isNeeded()) return;
     const sinceMs = host.now();
-    // Another node may get its signal later, let its work run, and then hand its jobs back.
-    const drainMs = signalSpreadMs + workMs + handBackMs;
-    let deadlineMs = sinceMs + drainMs;
+    const deadline = new StopDeadline(sinceMs, workMs);
     let hasMoved = false;
-    const finished = moved.then(() => void (hasMoved = true));
-    while (host.now() < deadlineMs && !this.#owned.disposed) {
+    const moveEnded = moved.then(() => void (hasMoved = true));
+    while (host.now() < deadline.atMs && !this.#owned.disposed) {
       // Work of this node counts if it ran at the start or at the end of the round.
       const ownBefore = this.ownReport();
       await this.#refreshReports();
       const reports = [ownBefore, this.ownReport(), ...this.#reports.values()];
       const working = reports.filter((it) => it.hasWork);
       if (working.length === 0) return;
-      // A node that is closing its ports has its whole drain still to come, and long work its
-      // hand-back. Either moves the deadline on, but only during the first `maxClosingMs`.
-      const extendFromMs = Math.min(host.now(), sinceMs + maxClosingMs);
-      if (working.some((it) => it.isClosingPorts)) deadlineMs = extendFromMs + drainMs;
-      if (working.some((it) => it.hasLongWork)) {
-        deadlineMs = Math.max(deadlineMs, extendFromMs + handBackMs);
-      }
+      deadline.extendFor(working, host.now());
       // Shards that have found no other host must take calls again, or the work could not finish.
       for (const log of hosted.values()) log.cancelMoves();
-      if (!hasMoved) await raceTimeout(host, pollMs, finished, () => {});
-      if (!hasMoved) continue;
-      if (!this.#isJointStop(working, sinceMs) || !this.#isNeeded()) return;
-      await host.sleep(pollMs);
+      if (!hasMoved) await raceTimeout(host, pollMs, moveEnded, () => {});
+      if (hasMoved) {
+        const mustStay = this.#isJointStop(working, sinceMs) && this.#isNeeded();
+        if (!mustStay) return;
+        await host.sleep(pollMs);
+      }
     }
   }
 
@@ -183,16 +198,12 @@ export class JointStop implements Disposable {
     const requestReport = async (link: PeerLink): Promise<void> => {
       const { id } = link.peer;
       using request = channel.request(link, statusType);
+      const assumeUnchanged = (): StopReport => {
+        this.#lastSilenceMs = host.now();
+        return this.#reports.get(id) ?? unheard;
+      };
       const answered = request.answer.then(readReport);
-      const report = await raceTimeout(
-        host,
-        answerMs,
-        answered,
-        () => {
-          this.#lastSilenceMs = host.now();
-          return this.#reports.get(id) ?? unheard;
-        },
-      );
+      const report = await raceTimeout(host, answerMs, answered, assumeUnchanged);
       if (report !== undefined) reports.set(id, report);
     };
     await Promise.all(peers.links().filter((it) => it.peer.type !== "hyphae").map(requestReport));

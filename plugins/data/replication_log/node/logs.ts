@@ -175,10 +175,6 @@ export class Logs implements AsyncDisposable {
     const storage = store && { store, shared: new SharedJournal(host, store, written) };
     this.#storage = storage;
     if (storage !== undefined) this.#owned.use(rewriteUnusedJournal(host, storage.shared));
-    const changed = (log?: string) => {
-      if (log === undefined) this.hosted.forEach((it) => it.planLater());
-      else this.hosted.get(log)?.planLater();
-    };
     const resend = (node: string) => this.hosted.forEach((it) => it.replicator.resend(node));
     this.jointStop = this.#owned.use(
       new JointStop({ ...dependencies, channel, hosted: this.hosted }),
@@ -193,9 +189,9 @@ export class Logs implements AsyncDisposable {
       config,
       hosted: this.hosted,
       disk: dependencies.disk,
-      changed,
+      changed: (id) => id === undefined ? this.#planAll() : this.hosted.get(id)?.planLater(),
       answer,
-      reportedSlow: (log) => this.hosted.get(log)?.handleSlowCopy(),
+      reportedSlow: (id) => this.hosted.get(id)?.handleSlowCopy(),
     });
     this.#monitor = this.#owned.use(monitor);
     this.#sweeper = this.#owned.use(
@@ -207,7 +203,8 @@ export class Logs implements AsyncDisposable {
       }),
     );
     this.#owned.use(channel.handle(batchType, (...args) => this.#receive(...args)));
-    this.#owned.use(host.on(settingsChanged, () => changed())); // To register a new datacenter.
+    // The plan registers a changed datacenter.
+    this.#owned.use(host.on(settingsChanged, () => this.#planAll()));
     this.#owned.use(host.on(linkDown, ({ link }) => resend(link.peer.id)));
     this.#owned.use(host.on(peerUp, ({ id }) => resend(id)));
   }
@@ -436,7 +433,7 @@ export class Logs implements AsyncDisposable {
   #tick(): void {
     const { copies, minCopies, minDatacenters } = this.#dependencies.config;
     const settings = `${copies} ${minCopies} ${minDatacenters}`;
-    if (settings !== this.#lastSettings) this.hosted.forEach((it) => it.planLater());
+    if (settings !== this.#lastSettings) this.#planAll();
     this.#lastSettings = settings;
     this.#monitor.tick(this.#tickMs);
     this.#windows.tick();
@@ -448,6 +445,10 @@ export class Logs implements AsyncDisposable {
     this.#lastDiskState = disk;
   }
 
+  #planAll(): void {
+    this.hosted.forEach((it) => it.planLater());
+  }
+
   #handleClosed(log: LogHost): void {
     this.#hostedShards -= log.placers.length;
     this.hosted.delete(log.id);
@@ -457,28 +458,28 @@ export class Logs implements AsyncDisposable {
     this.#ticks = undefined;
   }
 
-  #receive(link: PeerLink, route: string, body: Uint8Array): void {
-    // A message without a route has the batches of several logs.
-    const batches = route === "" ? splitHostBatch(body) : [[route, body] as const];
+  #receive(link: PeerLink, messageRoute: string, body: Uint8Array): void {
+    const hasSeveralBatches = messageRoute === "";
+    const batches = hasSeveralBatches ? splitHostBatch(body) : [[messageRoute, body] as const];
     let isHeard = false;
-    for (const [log, batch] of batches) {
-      if (this.#deliverBatch(link, log, batch)) isHeard = true;
+    for (const [route, batch] of batches) {
+      if (this.#deliverBatch(link, route, batch) === "accepted") isHeard = true;
     }
     if (isHeard) this.#monitor.heard(link.peer.id);
     this.#channel.flush(); // Reads on other hosts wait for the answers about their leases.
   }
 
-  /** Returns false if the batch is ignored or refused. */
-  #deliverBatch({ peer }: PeerLink, route: string, body: Uint8Array): boolean {
+  /** Passes a batch to the generation that its route names, and its reports to running commands. */
+  #deliverBatch({ peer }: PeerLink, route: string, body: Uint8Array): "accepted" | "dropped" {
     const { log: name, generation } = parseGenerationName(route);
     const { policy } = this.#dependencies;
     // Only a generation that resharding has made has its number in its id.
-    const log = this.hosted.get(route) ?? this.hosted.get(name);
-    if (log === undefined && this.#inquirers.size === 0) return false;
+    const receiver = this.hosted.get(route) ?? this.hosted.get(name);
+    if (receiver === undefined && this.#inquirers.size === 0) return "dropped";
     const reason = policy.refusal(peer, "host", name);
     if (reason !== undefined) {
       policy.refused(peer, "host", name, reason);
-      return false;
+      return "dropped";
     }
     // The entries are views of the body, whose buffer the link may reuse.
     const messages = decodeShardMessages(isAssembled(body) ? body : copyOf(body));
@@ -486,7 +487,7 @@ export class Logs implements AsyncDisposable {
       for (const it of messages) if (it.kind === "report") inquirer(name, peer.id, it);
     }
     // Messages of another generation, such as one from before a drop, are ignored.
-    if (log?.generation === generation) log.receive(peer.id, messages);
-    return true;
+    if (receiver?.generation === generation) receiver.receive(peer.id, messages);
+    return "accepted";
   }
 }

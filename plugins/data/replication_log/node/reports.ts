@@ -103,35 +103,40 @@ function problemsOf(name: string, log: LogHost): string[] {
   );
   const stuck = known.filter((it) => it.health.problem !== undefined);
   const working = known.filter((it) => it.health.problem === undefined);
-  const short = working.filter((it) => it.health.lastingLack !== undefined);
-  const slowed = working.filter((it) => it.health.lastingSlowdown !== undefined);
-  const describe = (placers: ShardPlacer[], state: string, why: string | undefined) => {
-    const numbers = placers.map((it) => it.shard.number);
-    const list = numbers.slice(0, maxListed).join(", ") +
-      (numbers.length > maxListed ? ", ..." : "");
-    const total = countShards(numbers.length);
-    return `"${name}" has ${total} ${state} (${list}); shard ${numbers[0]}: ${why}`;
-  };
   const problems: string[] = [];
   if (log.holdDownReason !== undefined) {
     problems.push(`this node leaves "${name}" to the other hosts for now: ${log.holdDownReason}`);
   }
   // First, because the remedies below assume that a host is down.
-  const without = stuck.length > 0 ? log.hostsWithoutLog : [];
-  if (without.length > 0) {
-    const nodes = without.slice(0, maxListed).map((it) => `"${it}"`).join(", ");
+  const hostsWithoutLog = stuck.length > 0 ? log.hostsWithoutLog : [];
+  if (hostsWithoutLog.length > 0) {
+    const nodes = hostsWithoutLog.slice(0, maxListed).map((it) => `"${it}"`).join(", ");
     problems.push(
       `some nodes answer but do not host "${name}"; check their health first: ${nodes}`,
     );
   }
-  if (stuck.length > 0) problems.push(describe(stuck, "out of service", stuck[0].health.problem));
-  if (slowed.length > 0) {
-    problems.push(describe(slowed, "slowed by a lagging copy", slowed[0].health.lastingSlowdown));
-  }
-  if (short.length > 0) {
-    problems.push(describe(short, "short of copies", short[0].health.lastingLack));
-  }
-  return problems;
+  return [
+    ...problems,
+    ...shardsWith("problem", "out of service", name, stuck),
+    ...shardsWith("lastingSlowdown", "slowed by a lagging copy", name, working),
+    ...shardsWith("lastingLack", "short of copies", name, working),
+  ];
+}
+
+/** Returns a sentence about the shards that have a finding, or none if no shard has it. */
+function shardsWith(
+  finding: "problem" | "lastingSlowdown" | "lastingLack",
+  state: string,
+  name: string,
+  placers: readonly ShardPlacer[],
+): string[] {
+  const affected = placers.filter((it) => it.health[finding] !== undefined);
+  if (affected.length === 0) return [];
+  const numbers = affected.map((it) => it.shard.number);
+  const list = numbers.slice(0, maxListed).join(", ") + (numbers.length > maxListed ? ", ..." : "");
+  const total = countShards(numbers.length);
+  const why = affected[0].health[finding];
+  return [`"${name}" has ${total} ${state} (${list}); shard ${numbers[0]}: ${why}`];
 }
 
 /** Returns one warning for all logs with single copies, since on a lone host each log has them. */

@@ -127,12 +127,9 @@ export class Sweeper implements Disposable {
    * returns when no unused file is left, so it goes on for a log that is merely no longer hosted.
    */
   async #watchAndSweep(storage: LogStorage, signal: AbortSignal): Promise<void> {
-    const { coordination, hosted } = this.#dependencies;
-    const isUsed = (file: JournalFile) =>
-      hosted.values().some((it) =>
-        file.isOf(it.definition.name) && file.generation === it.generation
-      );
-    const unused = new Set((await journalFiles(storage.store)).filter((it) => !isUsed(it)));
+    const { coordination } = this.#dependencies;
+    const files = await journalFiles(storage.store);
+    const unused = new Set(files.filter((it) => !this.#isInUse(it)));
     if (unused.size === 0) return;
     const registered = new Set<string>();
     for await (const { kind, entries } of coordination.watch(shardsTable, signal)) {
@@ -148,17 +145,21 @@ export class Sweeper implements Disposable {
           registered.add(log);
           await this.#registerAsHost(log, signal);
         }
-        if (key !== dropKey(log)) continue;
-        const drop = decodeDrop(value);
-        const files = [...unused].filter((it) => it.isOf(log) && isOver(drop, it));
-        if (files.length === 0 || this.#isAboutToClose(log, drop)) continue;
-        this.swept.set(log, drop);
-        dropped.push({ log, drop, files });
+        const due = key === dropKey(log) && this.#dueForSweep(log, decodeDrop(value), unused);
+        if (!due) continue;
+        this.swept.set(log, due.drop);
+        dropped.push(due);
       }
       if (dropped.length > 0) await this.#sweep(storage, dropped, signal);
       for (const file of dropped.flatMap((it) => it.files)) unused.delete(file);
       if (unused.size === 0) return;
     }
+  }
+
+  #isInUse(file: JournalFile): boolean {
+    return this.#dependencies.hosted.values().some((it) =>
+      file.isOf(it.definition.name) && file.generation === it.generation
+    );
   }
 
   #noteRole(key: string, record: ShardRecord | undefined): void {
@@ -167,11 +168,15 @@ export class Sweeper implements Disposable {
     else this.#roles.set(key, place === 0 ? "primary" : "backup");
   }
 
-  /** True if an ended generation is still open here. Its closing will start another pass. */
-  #isAboutToClose(log: string, drop: DropRecord): boolean {
-    return this.#openOf(log).some(({ generation }) =>
+  /** Returns what can be deleted of a log now, if anything. */
+  #dueForSweep(log: string, drop: DropRecord, unused: Set<JournalFile>): DroppedLog | undefined {
+    const files = endedFiles(unused, log, drop);
+    if (files.length === 0) return undefined;
+    // An ended generation that is still open here will start another pass when it closes.
+    const isAboutToClose = this.#openOf(log).some(({ generation }) =>
       generation !== undefined && hasEnded(drop, generation)
     );
+    return isAboutToClose ? undefined : { log, drop, files };
   }
 
   /**
@@ -194,24 +199,21 @@ export class Sweeper implements Disposable {
       signal.throwIfAborted();
       await store.remove(file.name);
     };
-    const names = new Set<string>();
     for (const { log, drop, files } of dropped) {
       // A later generation than the serving one belongs to a cancelled resharding.
       const cancelled = files.map((it) => it.generation).filter((it) => it > drop.generation);
-      for (const erase of this.erasers) await erase(log, drop.generation, cancelled);
+      for (const eraseStates of this.erasers) await eraseStates(log, drop.generation, cancelled);
       for (const file of files) {
-        const name = journalName(log, file.generation, file.isResharded);
-        names.add(name);
-        if (file.name !== markerFile(name)) await remove(file);
+        const isMarker = file.name === markerFile(journalOf(log, file));
+        if (!isMarker) await remove(file);
       }
     }
-    await shared.erase([...names]);
-    // List again, since the shared journal may have moved a log's writes to a new file meanwhile.
-    const files = await journalFiles(store);
+    const journals = dropped.flatMap(({ log, files }) => files.map((it) => journalOf(log, it)));
+    await shared.erase([...new Set(journals)]);
+    // The markers remain, and any file to which the shared journal has moved writes meanwhile.
+    const remaining = await journalFiles(store);
     for (const { log, drop } of dropped) {
-      for (const file of files) {
-        if (file.isOf(log) && isOver(drop, file)) await remove(file);
-      }
+      for (const file of endedFiles(remaining, log, drop)) await remove(file);
       this.#dependencies.host.log.info(
         "Deleted this node's copies of a dropped or resharded session type or log.",
         { log },
@@ -225,6 +227,13 @@ function logOfKey(key: string): string {
   return key.split("/")[0];
 }
 
-function isOver(drop: DropRecord, { generation, isResharded }: JournalFile): boolean {
-  return isResharded ? hasEnded(drop, generation) : generation < drop.generation;
+function journalOf(log: string, { generation, isResharded }: JournalFile): string {
+  return journalName(log, generation, isResharded);
+}
+
+/** Returns the files of a log whose generations are over. */
+function endedFiles(files: Iterable<JournalFile>, log: string, drop: DropRecord): JournalFile[] {
+  const isOver = ({ generation, isResharded }: JournalFile) =>
+    isResharded ? hasEnded(drop, generation) : generation < drop.generation;
+  return [...files].filter((it) => it.isOf(log) && isOver(it));
 }

@@ -124,11 +124,11 @@ export class LogRecords implements LayoutRoutes {
   /** By `layoutId`: the number of a generation that resharding has made, and 0 for any other. */
   readonly #entriesByLayout = new Map<number, ShardEntries>();
   readonly #host: Host;
-  readonly #engine: Coordination;
+  readonly #store: Coordination;
   readonly #writer: RecordWriter;
   readonly #listeners = new Set<() => void>();
   /** The element of `#entriesByLayout` that this view shows. */
-  #shards: ShardEntries;
+  #shownEntries: ShardEntries;
   #hosts: readonly ShardHost[] = [];
   #shardCount: number | undefined;
   #drop = neverDropped;
@@ -147,16 +147,16 @@ export class LogRecords implements LayoutRoutes {
   /** @param pinned the layout whose shards it shows, whether that serves or not. */
   constructor(
     host: Host,
-    engine: Coordination,
+    store: Coordination,
     name: string,
     writer: RecordWriter,
     pinned?: ShardLayout,
   ) {
     this.#pinned = pinned;
-    this.#shards = this.#entriesOf(layoutId(pinned));
+    this.#shownEntries = this.#entriesOf(layoutId(pinned));
     this.#host = host;
     this.#writer = writer;
-    this.#engine = engine;
+    this.#store = store;
     this.name = name;
   }
 
@@ -225,12 +225,12 @@ export class LogRecords implements LayoutRoutes {
 
   /** True if any shard has a record that is known to be its latest. */
   get hasConfirmed(): boolean {
-    return this.#shards.values().some(({ record }) => record && !this.isUnconfirmed(record));
+    return this.#shownEntries.values().some(({ record }) => record && !this.isUnconfirmed(record));
   }
 
   /** Returns a shard's record. */
   get(shard: number): ShardRecord | undefined {
-    return this.#shards.get(shard)?.record;
+    return this.#shownEntries.get(shard)?.record;
   }
 
   /**
@@ -246,7 +246,7 @@ export class LogRecords implements LayoutRoutes {
   async mayLackRecords(signal: AbortSignal): Promise<boolean> {
     // A drop or a resharding since then has made the shards new.
     if (this.recovery === 0 || this.#dropRevision > this.recovery) return false;
-    const isRebuilt = await readRebuild(this.#engine, this.#host.wallTime(), signal);
+    const isRebuilt = await readRebuild(this.#store, this.#host.wallTime(), signal);
     return isRebuilt(this.name);
   }
 
@@ -341,29 +341,18 @@ export class LogRecords implements LayoutRoutes {
    * Applies a change, or a snapshot of the table (kind `view`), which replaces all that is known.
    */
   apply({ kind, entries }: TableChanges): void {
-    if (kind === "view") {
-      this.#entriesByLayout.clear();
-      this.#hosts = [];
-      this.#hasView = true;
-      this.#setDrop(neverDropped, 0);
-    }
+    if (kind === "view") this.#beginSnapshot();
     const prefix = `${this.name}/`;
     for (const { key, value, revision } of entries) {
       if (!key.startsWith(prefix)) continue;
-      const rest = key.slice(prefix.length);
-      if (rest.startsWith("@")) {
-        const node = rest.slice(1);
-        const place = parseRecord(hostSchema, value);
-        this.#hosts = this.#hosts.filter((it) => it.node !== node)
-          .concat(place ? [{ node, ...place }] : []);
-      } else if (key === dropKey(this.name)) {
-        this.#setDrop(decodeDrop(value), value ? revision : 0);
-      } else {
-        this.#applyShard(rest, value, revision);
-      }
+      const suffix = key.slice(prefix.length);
+      if (suffix.startsWith("@")) this.#applyHost(suffix.slice(1), value);
+      else if (key === dropKey(this.name)) this.#setDrop(decodeDrop(value), value ? revision : 0);
+      else this.#applyShard(suffix, value, revision);
     }
+    // A drop may need several transactions to delete the shards' records. None counts meanwhile.
     if (this.#drop.phase === "deleting") this.#entriesByLayout.clear();
-    this.#shards = this.#entriesOf(layoutId(this.layout));
+    this.#shownEntries = this.#entriesOf(layoutId(this.layout));
     this.#updateShardCount();
     this.#notifyListeners();
   }
@@ -377,18 +366,17 @@ export class LogRecords implements LayoutRoutes {
     const { recovery, drop } = this;
     if (drop.phase !== undefined || signal.aborted) return false;
     if (this.#pinned !== undefined && !isLive(drop, this.#pinned.generation)) return false;
-    const { held, revision } = await this.#writer.write({
+    const { held: isWritten, revision } = await this.#writer.write({
       key,
-      revision: this.#shards.get(shard)?.revision ?? 0,
+      revision: this.#shownEntries.get(shard)?.revision ?? 0,
       value: encodeRecord(record),
       fences: this.#fences,
       signal,
     });
     // After a recovery or a drop during the write, the record does not belong in this view.
     const isSameView = recovery === this.recovery && drop.generation === this.#drop.generation;
-    // `held` is true if all comparisons of the commit held.
-    if (!held || !isSameView) return false;
-    this.#setIfNewer(this.#shards, shard, record, revision);
+    if (!isWritten || !isSameView) return false;
+    this.#setIfNewer(this.#shownEntries, shard, record, revision);
     this.#updateShardCount();
     this.#notifyListenersSoon();
     return true;
@@ -405,7 +393,7 @@ export class LogRecords implements LayoutRoutes {
   async finishDrop(signal: AbortSignal): Promise<void> {
     const { generation } = this.#drop;
     const fences = this.#fences;
-    const { entries } = await this.#engine.read(table, { prefix: `${this.name}/`, signal });
+    const { entries } = await this.#store.read(table, { prefix: `${this.name}/`, signal });
     const keys = entries.map((it) => it.key).filter((it) => it !== dropKey(this.name));
     await this.#delete(keys, fences, signal);
     await this.#writeDrop({ generation }, fences, signal);
@@ -438,7 +426,7 @@ export class LogRecords implements LayoutRoutes {
     // Both branches write, so a host can register in any format. Raft leaders of older releases
     // took the comparison as the sign that the writer knows about cluster formats.
     const compared = [{ ...formatRecord, revision: 0 }];
-    await this.#engine.commit({ if: compared, then: writes, else: writes }, { signal });
+    await this.#store.commit({ if: compared, then: writes, else: writes }, { signal });
   }
 
   /** The comparisons that fail if this node has missed a drop, a recovery or a new format. */
@@ -461,7 +449,7 @@ export class LogRecords implements LayoutRoutes {
       key: dropKey(this.name),
       value: encode({ ...defined(drop), members: [] }),
     };
-    const { held, revision } = await this.#engine.commit({ if: fences, then: [write] }, { signal });
+    const { held, revision } = await this.#store.commit({ if: fences, then: [write] }, { signal });
     // A watched view must not get ahead of the deletions that precede this write.
     if (held && !this.#isWatched) this.#setDrop(drop, revision);
     return held;
@@ -480,7 +468,7 @@ export class LogRecords implements LayoutRoutes {
     const deletes = keys.map((key) => ({ table, key }));
     while (deletes.length > 0) {
       const batch = deletes.splice(0, maxBatchRecords);
-      await this.#engine.commit({ if: fences, then: batch }, { signal });
+      await this.#store.commit({ if: fences, then: batch }, { signal });
     }
   }
 
@@ -496,9 +484,22 @@ export class LogRecords implements LayoutRoutes {
     return this.#entriesByLayout.getOrInsertComputed(layout, () => new Map());
   }
 
-  /** @param name the part of a key after the log's name. Any other than a shard's is ignored. */
-  #applyShard(name: string, value: Uint8Array | undefined, revision: number): void {
-    const parts = shardKeyPattern.exec(name)?.groups;
+  #beginSnapshot(): void {
+    this.#entriesByLayout.clear();
+    this.#hosts = [];
+    this.#hasView = true;
+    this.#setDrop(neverDropped, 0);
+  }
+
+  #applyHost(node: string, value: Uint8Array | undefined): void {
+    const place = parseRecord(hostSchema, value);
+    const others = this.#hosts.filter((it) => it.node !== node);
+    this.#hosts = place ? [...others, { node, ...place }] : others;
+  }
+
+  /** @param suffix the part of a key after the log's name. Any other than a shard's is ignored. */
+  #applyShard(suffix: string, value: Uint8Array | undefined, revision: number): void {
+    const parts = shardKeyPattern.exec(suffix)?.groups;
     if (parts === undefined) return;
     const shard = Number(parts.shard);
     const shards = this.#entriesOf(Number(parts.layout ?? 0));
@@ -521,7 +522,7 @@ export class LogRecords implements LayoutRoutes {
    * Updates the number of shards. If a restore has lost all their records, the last number stays.
    */
   #updateShardCount(): void {
-    const known = this.layout ?? this.#shards.values().find((it) => it.record)?.record;
+    const known = this.layout ?? this.#shownEntries.values().find((it) => it.record)?.record;
     if (known !== undefined) {
       this.#shardCount = known.shards;
       this.partitioned = known.partitioned === true;
@@ -553,7 +554,7 @@ export class LogRecords implements LayoutRoutes {
   ): Promise<void> {
     for (let failures = 0; !signal.aborted; failures++) {
       try {
-        for await (const changes of this.#engine.watch(table, signal, range)) onChanges(changes);
+        for await (const changes of this.#store.watch(table, signal, range)) onChanges(changes);
       } catch (error) {
         this.#host.log.debug("Watch on the shard records failed; retrying.", errorFields(error));
       }

@@ -338,9 +338,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   /** The first half of a flush: starts the dirty shards' writes, and queues their messages. */
   collect(): void {
     if (this.#isStopped || this.#isAttaching) return;
-    const shards = this.#dirty;
-    this.#dirty = [];
-    for (const shard of shards) this.#isDirty[shard.number] = false;
+    const shards = this.#takeDirty();
     this.#collected = shards;
     try {
       for (const shard of shards) shard.term?.appendReserved();
@@ -348,23 +346,12 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       return this.#fail("the state of a shard could not encode an entry", error);
     }
     if (this.#disk !== undefined) this.#write(this.#disk, shards);
-    const { channel, canSend, sampler } = this.#dependencies;
     for (const shard of shards) {
       if (this.#disk === undefined) shard.copy.skipWrites();
-      shard.term?.seal();
-      sampler.handleSending(shard);
-      shard.leader?.takeAppends(canSend, this.#queue, shard.catchUp.admit);
-      shard.catchUp.releaseUnused();
-      // The acknowledgement may make a learner the primary, so it applies its backlog first.
-      if (shard.isCatchingUp) this.#applyCommitted(shard);
-      // Withholding the acknowledgement slows the primary down until this state has caught up.
-      const ack = shard.isBacklogged ? undefined : shard.copy.takeAck();
-      if (ack !== undefined) this.#queue(shard.primaryNode!, ack);
+      this.#queueAppends(shard);
+      this.#queueAck(shard);
     }
-    if (this.#outbox.length === 0) return;
-    const outbox = this.#outbox;
-    this.#outbox = [];
-    for (const { node, messages } of outbox) channel.queueBatch(node, this.#route, messages);
+    this.#passOutboxToChannel();
   }
 
   /** The second half of a flush: applies what the collected shards have committed. */
@@ -454,6 +441,13 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.#dirty.push(shard);
   }
 
+  #takeDirty(): readonly Shard[] {
+    const shards = this.#dirty;
+    this.#dirty = [];
+    for (const shard of shards) this.#isDirty[shard.number] = false;
+    return shards;
+  }
+
   #tickShards(): void {
     this.#isAsleep = true;
     for (let number = 0; number < this.shards.length; number++) {
@@ -477,6 +471,33 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     if (queued === undefined) this.#outbox.push({ node, messages: [message] });
     else queued.messages.push(message);
   };
+
+  /** On a primary, queues the entries that its followers can take now. */
+  #queueAppends(shard: Shard): void {
+    const { canSend, sampler } = this.#dependencies;
+    shard.term?.seal();
+    sampler.handleSending(shard);
+    shard.leader?.takeAppends(canSend, this.#queue, shard.catchUp.admit);
+    shard.catchUp.releaseUnused();
+  }
+
+  /** On a follower, queues the acknowledgement for its primary, if one is due. */
+  #queueAck(shard: Shard): void {
+    // The acknowledgement may make a learner the primary, so it applies its backlog first.
+    if (shard.isCatchingUp) this.#applyCommitted(shard);
+    // Withholding the acknowledgement slows the primary down until this state has caught up.
+    if (shard.isBacklogged) return;
+    const ack = shard.copy.takeAck();
+    if (ack !== undefined) this.#queue(shard.primaryNode!, ack);
+  }
+
+  #passOutboxToChannel(): void {
+    if (this.#outbox.length === 0) return;
+    const { channel } = this.#dependencies;
+    const outbox = this.#outbox;
+    this.#outbox = [];
+    for (const { node, messages } of outbox) channel.queueBatch(node, this.#route, messages);
+  }
 
   /** Passes the shards' pending writes to the disk. Those that find no room stay dirty. */
   #write(disk: LogDisk, shards: readonly Shard[]): void {
