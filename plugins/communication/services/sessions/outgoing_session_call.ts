@@ -95,6 +95,8 @@ const callType = messageTypes["service.call"];
 const restartEmptyMs = 2000;
 /** A call is near its deadline once this share of its timeout has passed. */
 const nearDeadlineShare = 0.75;
+/** Marks the first call of a pipeline. */
+const noPredecessor = 0;
 /** A backup that refuses a read for one of these reasons leaves it to the owner. */
 const backupFailures: readonly ErrorCode[] = [
   "unavailable",
@@ -141,11 +143,11 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #phase: Phase = "unrouted";
   #shard: number | undefined;
   /** The shard's owner at the latest review. */
-  #owner: string | undefined;
+  #latestOwner: string | undefined;
   /** The node of the latest attempt. */
-  #node: string | undefined;
+  #attemptNode: string | undefined;
   /** What the directory said about that node at the time. */
-  #host: KnownHost | undefined;
+  #attemptHost: KnownHost | undefined;
   /** The backups that were asked since the call last paused. */
   #askedBackups: string[] | undefined;
   #attempts = 0;
@@ -290,7 +292,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       // While the routes are unknown, nothing says that the attempt is on the wrong node.
       const keepsAttempt = shard === undefined || (this.#isOnRightNode(shard) && !isLost);
       if (keepsAttempt) return;
-      this.#abandonAttempt(`the shard has moved away from ${this.#node}`);
+      this.#abandonAttempt(`the shard has moved away from ${this.#attemptNode}`);
       if (this.over) return;
     }
     if (this.#isNodeStopping) return this.nodeStopped();
@@ -299,32 +301,36 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const losses = this.#suspect?.losses;
     if (hasTooManyLosses(losses)) return this.#giveUpOnceConfirmed(losses!);
     if (owner === undefined) return this.#waitForOwner();
-    // A new owner may need a moment to start its term. The old owner's backoff is too long for
-    // that.
-    if (owner !== this.#owner) this.#waits?.resetBackoff();
-    this.#owner = owner;
-    if (this.#phase === "unrouted" && this.#tryNearerBackup(shard!)) return;
+    this.#route(shard!, owner, isolationOf(losses?.nodes.length));
+  }
+
+  /**
+   * Sends the call to a nearer backup if it may, and otherwise to the owner.
+   * @param isolation is set for a suspect, and says how far apart from others it must run.
+   */
+  #route(shard: number, owner: string, isolation: Isolation | undefined): void {
+    // A new owner is ready in a moment, so the backoff from the old owner would be too long.
+    if (owner !== this.#latestOwner) this.#waits?.resetBackoff();
+    this.#latestOwner = owner;
+    if (this.#phase === "unrouted" && this.#tryNearerBackup(shard)) return;
     this.#phase = "owner";
-    this.#routeToOwner(owner, isolationOf(losses?.nodes.length));
+    this.#routeToOwner(owner, isolation);
   }
 
   #isOnRightNode(shard: number): boolean {
     const routes = this.#type.routes!;
-    if (this.#phase === "backup") return readableCopies(routes, shard).includes(this.#node!);
-    return routes.owner(shard) === this.#node;
+    if (this.#phase === "backup") return readableCopies(routes, shard).includes(this.#attemptNode!);
+    return routes.owner(shard) === this.#attemptNode;
   }
 
-  /**
-   * Makes an attempt on the owner, or waits until the link to it takes the call.
-   * @param isolation is set for a suspect, and says how far apart from others it must run.
-   */
+  /** Makes an attempt on the owner, or waits until the link to it takes the call. */
   #routeToOwner(owner: string, isolation: Isolation | undefined): void {
     const { sessions } = this.deps;
     const { service, streaming } = this.plan.target;
     const link = sessions.linkOrProblem(owner, streaming);
     if (typeof link === "string") return this.#tryOtherBackupOrPause(link);
     const host = sessions.hostOn(link, service);
-    this.#host = host;
+    this.#attemptHost = host;
     if (host.refusal !== undefined) {
       return this.#pause(`${link.peer.id} is denied by policy: ${host.refusal}`);
     }
@@ -365,7 +371,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (!this.#mayReadBackup || routes === undefined || this.#shard === undefined) return undefined;
     if (this.#needsIsolation) return undefined;
     for (const node of readableCopies(routes, this.#shard)) {
-      if (node === this.#owner || this.#askedBackups?.includes(node)) continue;
+      if (node === this.#latestOwner || this.#askedBackups?.includes(node)) continue;
       const link = this.deps.sessions.linkOrProblem(node, false);
       if (typeof link !== "string" && backupTakesRead(this.deps, this.plan, link)) return link;
     }
@@ -375,7 +381,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #trySendToBackup(link: PeerLink): boolean {
     const body = this.body();
     if (body === undefined) return false;
-    this.#host = this.deps.sessions.hostOn(link, this.plan.target.service);
+    this.#attemptHost = this.deps.sessions.hostOn(link, this.plan.target.service);
     this.#phase = "backup";
     this.#askedBackups ??= [];
     this.#askedBackups.push(link.peer.id);
@@ -449,8 +455,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { deps, plan } = this;
     if (!link.usable || link.full || this.#isNodeStopping) return false;
     if (closedGate(link, plan) !== undefined || this.#needsIsolation) return false;
-    this.#host = deps.sessions.hostOn(link, plan.target.service);
-    if (!ownerTakesPipelinedCall(deps, plan, link, this.#host)) return false;
+    this.#attemptHost = deps.sessions.hostOn(link, plan.target.service);
+    if (!ownerTakesPipelinedCall(deps, plan, link, this.#attemptHost)) return false;
     // Only the first call of a lane checks that its host honours a conditional update.
     if (editOf(this.args.options)?.expected !== undefined) return false;
     const body = this.body();
@@ -476,8 +482,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const fields = this.#checkFields(link, offer, body);
     if (fields !== "kept") return;
     const startsPipeline = this.#type.lane(this.#laneName)?.isOpen;
-    // The predecessor 0 means "none": this call is the first of a pipeline.
-    this.#send(link, startsPipeline ? withPredecessor(body, 0) : body);
+    this.#send(link, startsPipeline ? withPredecessor(body, noPredecessor) : body);
   }
 
   /**
@@ -530,7 +535,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       this.#pause(refusal.message);
       return "paused";
     }
-    this.#node = link.peer.id;
+    this.#attemptNode = link.peer.id;
     this.reject(refusal);
     return "failed";
   }
@@ -579,10 +584,10 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       trace: this.#report?.trace,
     };
     this.#waits?.cancel();
-    if (this.#attempts > 0 && this.#node !== link.peer.id) {
-      this.#report?.moved(this.#node!, link.peer.id);
+    if (this.#attempts > 0 && this.#attemptNode !== link.peer.id) {
+      this.#report?.moved(this.#attemptNode!, link.peer.id);
     }
-    this.#node = link.peer.id;
+    this.#attemptNode = link.peer.id;
     this.#attempts++;
     try {
       this.exchange = link.open(callType, fields, body, false, this);
@@ -629,7 +634,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
         this.review();
       },
       refuse: () => {
-        this.#node = link.peer.id;
+        this.#attemptNode = link.peer.id;
         this.reject(gateRefusal);
       },
     });
@@ -663,7 +668,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const waits = this.#ensureWaits();
     waits.problem = message;
     waits.awaitsNewerHost = statedReason(failure) === "awaits_newer_host";
-    this.#report?.retried(this.#node!, code, this.#attempts);
+    this.#report?.retried(this.#attemptNode!, code, this.#attempts);
   }
 
   #attemptFailed(failure: Failure, isRetryable: boolean): void {
@@ -706,15 +711,15 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { exchange } = this;
     if (this.over || exchange === undefined) return;
     if (this.#phase === "backup" || this.#findOtherBackup() !== undefined) {
-      this.#abandonAttempt(`${this.#node} is not responding`);
+      this.#abandonAttempt(`${this.#attemptNode} is not responding`);
       return this.review();
     }
     // Poll until the link is usable again, or until there is another link to the same node.
-    this.#pause(`${this.#node} is not responding`, () => {
+    this.#pause(`${this.#attemptNode} is not responding`, () => {
       if (this.exchange !== exchange || exchange.link.usable) return;
-      const other = this.deps.sessions.linkOrProblem(this.#node!, this.streaming);
+      const other = this.deps.sessions.linkOrProblem(this.#attemptNode!, this.streaming);
       if (typeof other === "string") return this.silent();
-      this.#abandonAttempt(`a link to ${this.#node} is not responding`);
+      this.#abandonAttempt(`a link to ${this.#attemptNode} is not responding`);
       this.review();
     });
   }
@@ -737,24 +742,19 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (this.over) return;
     const failure = decodeFailure(body);
     const { code, mayHaveRun, details, hadTurn } = failure;
-    // The owner has another schema of the table: see `describeFields`.
     const shown = this.plan.target.session!.table && recordToCheckIn(details);
-    const needsFields = shown !== undefined ||
-      (!mayHaveRun && Object(details).needsFields === true);
-    if (needsFields) {
+    if (shown !== undefined || asksForFields(failure)) {
       this.describeFields(shown);
-      return this.#resend();
-    }
-    // The owner has refused a pipelined call before its turn there, so it is sent in its turn here.
-    const wasOutOfTurn = this.#phase === "pipelined" && !mayHaveRun && !hadTurn;
-    if (wasOutOfTurn) return this.#resend();
-    // A backup leaves the read to the owner.
-    const isDeclined = isNotOwner(details) || (!mayHaveRun && backupFailures.includes(code));
-    if (isDeclined && this.#phase === "backup") {
+      this.#resend();
+    } else if (this.#phase === "pipelined" && !mayHaveRun && !hadTurn) {
+      // The owner has refused the call before its turn there, so it is sent in its turn here.
+      this.#resend();
+    } else if (this.#phase === "backup" && leavesReadToOwner(failure)) {
       this.#type.isRateLimited ||= code === "rate_limited";
-      return this.#resend();
+      this.#resend();
+    } else {
+      this.#attemptFailed(failure, this.#mayPassOnRetry(failure));
     }
-    this.#attemptFailed(failure, this.#mayPassOnRetry(failure));
   }
 
   /** True if a failure says that the call has reached the wrong host, or one that is not ready. */
@@ -766,7 +766,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
         // A node that wakes from a pause sheds its backlog, and is probably not the owner any more.
         return !mayHaveRun && this.streaming;
       case "not_found":
-        return !mayHaveRun && mayBeOlderThanListed(this.plan, this.#host!);
+        return !mayHaveRun && mayBeOlderThanListed(this.plan, this.#attemptHost!);
       default:
         return false;
     }
@@ -826,22 +826,25 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #expired(): void {
     const losses = this.#suspect?.losses;
     if (hasTooManyLosses(losses)) return this.#giveUp(losses!);
-    const { name, routes } = this.#type;
     const time = `${Math.round(this.plan.timeoutMs)} ms`;
     const lastProblem = this.#waits?.problem;
     const problem = lastProblem === undefined ? "" : `; last problem: ${lastProblem}`;
     this.#shard = this.#findShard();
-    if (this.exchange !== undefined && this.#isOwnerResponding) {
-      const message = `no answer within ${time}, although the owner is up; the handler is slow, ` +
-        `or the owner's health says why shard ${this.#shard} cannot commit`;
-      this.fail("deadline_exceeded", message);
-    } else if (this.exchange !== undefined) {
-      this.#failOnShard("deadline_exceeded", `no answer within ${time}${problem}`);
-    } else if (routes === undefined) {
-      this.fail(
-        "plugin_missing",
-        "calling a session needs the replication-log plugin on this node",
-      );
+    if (this.exchange === undefined) return this.#failUnsent(time, problem);
+    if (!this.#isOwnerResponding) {
+      return this.#failOnShard("deadline_exceeded", `no answer within ${time}${problem}`);
+    }
+    const message = `no answer within ${time}, although the owner is up; the handler is slow, ` +
+      `or the owner's health says why shard ${this.#shard} cannot commit`;
+    this.fail("deadline_exceeded", message);
+  }
+
+  /** Fails a call that has no attempt in flight at its deadline, with the reason for that. */
+  #failUnsent(time: string, problem: string): void {
+    const { name, routes } = this.#type;
+    if (routes === undefined) {
+      const message = "calling a session needs the replication-log plugin on this node";
+      this.fail("plugin_missing", message);
     } else if (this.#shard === undefined) {
       const hosts = routes.describe(undefined);
       this.fail("unavailable", `no node is known to host ${name} after ${time}: ${hosts}`);
@@ -853,7 +856,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   }
 
   get #isOwnerResponding(): boolean {
-    return this.exchange!.link.usable && this.#node === this.#type.routes?.owner(this.#shard!);
+    return this.exchange!.link.usable &&
+      this.#attemptNode === this.#type.routes?.owner(this.#shard!);
   }
 
   #failOnShard(code: ErrorCode, message: string): void {
@@ -866,7 +870,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   protected reject(failure: Failure, cause?: unknown): void {
     if (this.over) return;
     const { route, service, method, session } = this.plan.target;
-    const node = this.#node;
+    const node = this.#attemptNode;
     const { key } = this.args.session!;
     const label = session!.labelCall?.(key, method, this.args.input) ??
       `${route} of ${JSON.stringify(key)}`;
@@ -895,8 +899,17 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.#suspect?.endTurn();
     this.#onAbort?.[Symbol.dispose]();
     this.plan.ambient?.release(this);
-    this.#report?.endSpan(this.#node, this.#attempts, error);
+    this.#report?.endSpan(this.#attemptNode, this.#attempts, error);
     this.finished();
     this.#type.leave(this.#laneName, this);
   }
+}
+
+/** True if the owner has another schema of the table, and needs the caller's fields. */
+function asksForFields({ mayHaveRun, details }: Failure): boolean {
+  return !mayHaveRun && Object(details).needsFields === true;
+}
+
+function leavesReadToOwner({ code, mayHaveRun, details }: Failure): boolean {
+  return isNotOwner(details) || (!mayHaveRun && backupFailures.includes(code));
 }

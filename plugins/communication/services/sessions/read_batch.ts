@@ -13,7 +13,7 @@ import { codeOf, storedKeyOf } from "../../../../core/mod.ts";
 import { readableCopies } from "../../../shared/shards/local_reads.ts";
 import type { CallArguments, CallPlan } from "../caller/attempts.ts";
 import { UnarySessionCall } from "./session_calls.ts";
-import type { SessionCallDependencies } from "./session_router.ts";
+import type { SessionCallDependencies, SessionRouter, SessionType } from "./session_router.ts";
 import { type BatchResult, maxBatchKeys } from "./session_wire.ts";
 
 /** After so many rounds of batches, each remaining key is read by a call of its own. */
@@ -47,30 +47,10 @@ export function readInBatch(
   return read.promise;
 }
 
-/** Groups the reads by host, and sends each group. */
+/** Sends each host's reads together. Reads that cannot share a call start with a single one. */
 function sendRound(deps: SessionCallDependencies, reads: readonly Read[], round: number): void {
-  const type = deps.sessions.type(reads[0].plan.target.service);
-  const { routes } = type;
-  const chosenHosts: string[] = [];
-  // A batch is routed by its first key, so a new host is chosen as a single call would choose it.
-  const hostOf = (shard: number, { needsPrimary }: CallPlan): string | undefined => {
-    if (needsPrimary) return routes!.owner(shard);
-    const chosen = readableCopies(routes!, shard).find((it) => chosenHosts.includes(it));
-    if (chosen !== undefined) return chosen;
-    const node = deps.sessions.nearerBackup(type, shard)?.peer.id ?? routes!.owner(shard);
-    if (node !== undefined && !chosenHosts.includes(node)) chosenHosts.push(node);
-    return node;
-  };
-  // Undefined for a read that cannot be batched, or whose host is not known yet.
-  const groupOf = ({ plan, args }: Read): string | undefined => {
-    const { key } = args.session!;
-    const shard = storedKeyOf(key) === key ? routes?.shardOf(key) : undefined;
-    const host = shard === undefined ? undefined : hostOf(shard, plan);
-    if (host === undefined) return undefined;
-    // Middleware may have given each read other metadata.
-    return plan.plainMetadata ? `${host} ${JSON.stringify(plan.plainMetadata)}` : host;
-  };
-  for (const [group, groupReads] of Map.groupBy(reads, groupOf)) {
+  const hosts = new RoundHosts(deps.sessions, reads[0].plan.target.service);
+  for (const [group, groupReads] of Map.groupBy(reads, (it) => hosts.groupOf(it))) {
     if (group === undefined || groupReads.length === 1) {
       void sendAfterFirst(deps, groupReads, round);
       continue;
@@ -78,6 +58,40 @@ function sendRound(deps: SessionCallDependencies, reads: readonly Read[], round:
     for (let at = 0; at < groupReads.length; at += maxBatchKeys) {
       void sendTogether(deps, groupReads.slice(at, at + maxBatchKeys), round);
     }
+  }
+}
+
+/** Chooses the hosts of one round, as few as possible. */
+class RoundHosts {
+  readonly #router: SessionRouter;
+  readonly #type: SessionType;
+  readonly #chosen: string[] = [];
+
+  constructor(router: SessionRouter, table: string) {
+    this.#router = router;
+    this.#type = router.type(table);
+  }
+
+  /** Reads of one group can share a call. Undefined if the read cannot, or has no known host. */
+  groupOf({ plan, args }: Read): string | undefined {
+    const { key } = args.session!;
+    const { routes } = this.#type;
+    const shard = storedKeyOf(key) === key ? routes?.shardOf(key) : undefined;
+    if (shard === undefined) return undefined;
+    const host = plan.needsPrimary ? routes!.owner(shard) : this.#chooseCopy(shard);
+    if (host === undefined) return undefined;
+    // Middleware may have given each read other metadata.
+    return plan.plainMetadata ? `${host} ${JSON.stringify(plan.plainMetadata)}` : host;
+  }
+
+  #chooseCopy(shard: number): string | undefined {
+    const routes = this.#type.routes!;
+    const reused = readableCopies(routes, shard).find((it) => this.#chosen.includes(it));
+    if (reused !== undefined) return reused;
+    // A batch is routed by its first key, so a new host is chosen as a single call would choose it.
+    const host = this.#router.nearerBackup(this.#type, shard)?.peer.id ?? routes.owner(shard);
+    if (host !== undefined && !this.#chosen.includes(host)) this.#chosen.push(host);
+    return host;
   }
 }
 
@@ -103,6 +117,13 @@ async function sendTogether(
     if (!mayRetrySingly) return reads.forEach((it) => it.reject(error));
     return withTimeLeft(deps, reads, sinceMs).forEach((it) => sendAlone(deps, it));
   }
+  const unanswered = resolveAnswered(reads, results);
+  if (unanswered.length === 0) return;
+  await sendAfterFirst(deps, withTimeLeft(deps, unanswered, sinceMs), round);
+}
+
+/** Resolves the reads that a host has answered. Returns the others, now meant for the primary. */
+function resolveAnswered(reads: readonly Read[], results: readonly BatchResult[]): Read[] {
   const unanswered: Read[] = [];
   for (const [at, read] of reads.entries()) {
     const result = results[at];
@@ -113,8 +134,7 @@ async function sendTogether(
       unanswered.push({ ...read, plan: { ...read.plan, needsPrimary: true } });
     }
   }
-  if (unanswered.length === 0) return;
-  await sendAfterFirst(deps, withTimeLeft(deps, unanswered, sinceMs), round);
+  return unanswered;
 }
 
 /** Sends the first read alone. If it succeeds, the others can be routed, and get another round. */

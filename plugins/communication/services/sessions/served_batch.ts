@@ -8,6 +8,7 @@ import {
   type AnySchema,
   type DirectRecord,
   parseValue,
+  type SessionCall,
   stateVersionOf,
   storedKeyOf,
 } from "../../../../core/mod.ts";
@@ -17,6 +18,8 @@ import type { BatchResult } from "./session_wire.ts";
 
 /** The most bytes of records in one answer. The remaining keys get the result `null`. */
 const maxAnswerBytes = 2 * 1024 * 1024;
+/** The result for a key that the caller has to read again. */
+const notRead = null;
 
 /** Reads each key as a call of its own would, with the server's middleware. */
 export function readEach(
@@ -25,33 +28,44 @@ export function readEach(
   output: AnySchema,
   mayRead: (key: string) => boolean,
 ): Promise<BatchResult[]> {
-  const { method } = call;
-  const { otherKeys, ...first } = call.sessionCall!;
-  // The bytes that the answer may still take. The handler's reads subtract from it too.
+  const { otherKeys, ...singleCall } = call.sessionCall!;
   const room = { bytes: maxAnswerBytes };
-  const isWrapped = chain.wraps(method.service.name);
-  const isDirect = !isWrapped && takesStoredRecords(call);
-  const read = (key: string): BatchResult | Promise<BatchResult> => {
-    if (room.bytes < 0 || !mayRead(key)) return null;
-    const found = isDirect ? readDirectly(call, key) : undefined;
-    if (found === undefined) return readByHandler(key);
-    room.bytes -= found.bytes;
-    if (room.bytes < 0) return null;
-    return resultOf(found.record);
-  };
-  const readByHandler = async (key: string): Promise<BatchResult> => {
-    const context = Object.assign(contextOf(call), { sessionCall: { ...first, key, room } });
-    const handle = () => method.handler(undefined, context);
-    try {
-      const result = await (isWrapped ? runWithMiddleware(call, chain, key, handle) : handle());
-      const parsed = await parseValue(output, result);
-      if (parsed.issues !== undefined) return null;
-      return resultOf(parsed.value);
-    } catch {
-      return null;
-    }
-  };
-  return Promise.all([first.key, ...otherKeys!.map(storedKeyOf)].map(read));
+  const middleware = chain.wraps(call.method.service.name) ? chain : undefined;
+  const batch: Batch = { call, singleCall, middleware, output, room };
+  const maySkipHandler = middleware === undefined && takesStoredRecords(call);
+  const keys = [singleCall.key, ...otherKeys!.map(storedKeyOf)];
+  return Promise.all(keys.map((key) => {
+    if (room.bytes < 0 || !mayRead(key)) return notRead;
+    const stored = maySkipHandler ? readDirectly(call, key) : undefined;
+    if (stored === undefined) return readByHandler(batch, key);
+    room.bytes -= stored.bytes;
+    return room.bytes < 0 ? notRead : resultOf(stored.record);
+  }));
+}
+
+/** What the reads of one call share. */
+interface Batch {
+  readonly call: ContextSource;
+  /** The call's session fields, without its other keys. */
+  readonly singleCall: SessionCall;
+  /** Undefined if no middleware applies to the table. */
+  readonly middleware: MiddlewareChain | undefined;
+  readonly output: AnySchema;
+  /** The bytes that the answer may still take. The handler's reads subtract from it too. */
+  readonly room: { bytes: number };
+}
+
+async function readByHandler(batch: Batch, key: string): Promise<BatchResult> {
+  const { call, singleCall, middleware, output, room } = batch;
+  const context = Object.assign(contextOf(call), { sessionCall: { ...singleCall, key, room } });
+  const handle = () => call.method.handler(undefined, context);
+  try {
+    const record = await (middleware ? runWithMiddleware(call, middleware, key, handle) : handle());
+    const parsed = await parseValue(output, record);
+    return parsed.issues === undefined ? resultOf(parsed.value) : notRead;
+  } catch {
+    return notRead;
+  }
 }
 
 function runWithMiddleware(

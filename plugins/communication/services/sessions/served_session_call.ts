@@ -32,8 +32,8 @@ const fieldsRequest: Failure = {
 
 /** The session's part of one incoming call. */
 export class ServedSessionCall {
-  readonly #call: IncomingCall;
-  readonly #owner: ServedCallOwner;
+  readonly #incoming: IncomingCall;
+  readonly #server: ServedCallOwner;
   /** The encoded input of a call with an idempotency key, by which a repeat is recognised. */
   sentInput: Uint8Array | undefined;
   /** The input of a table's call, before this host's schema has dropped any field. */
@@ -46,54 +46,60 @@ export class ServedSessionCall {
   /** True if the caller's records have another schema, so that the handler parses the input. */
   hasOtherSchema = false;
 
-  constructor(call: IncomingCall, owner: ServedCallOwner) {
-    this.#call = call;
-    this.#owner = owner;
+  constructor(incoming: IncomingCall, server: ServedCallOwner) {
+    this.#incoming = incoming;
+    this.#server = server;
   }
 
   /** Decodes the call, and dispatches it in its turn. */
   run(body: Uint8Array): void {
     const decoded = isSessionCall(body) ? decodeSessionCall(body) : undefined;
-    if (decoded === undefined) {
-      const message = isSessionCall(body)
-        ? "the session call is malformed"
-        : `${this.#call.method.service.name} is a session type, so a call needs a key: use ` +
-          "node.session(definition, key), and upgrade gateways that do not support sessions";
-      return this.#refuse(message);
-    }
-    const { input } = decoded;
-    const call = isFromGateway(this.#call) ? withHostsSchema(decoded.call) : decoded.call;
-    this.#call.sessionCall = call;
+    if (decoded === undefined) return this.#refuse(this.#decodingProblem(body));
+    const call = isFromGateway(this.#incoming) ? withHostsSchema(decoded.call) : decoded.call;
+    this.#incoming.sessionCall = call;
     const isTableCall = call.stateVersion !== undefined || call.otherKeys !== undefined;
     if (isTableCall) {
       this.hasOtherSchema = this.#isOfOtherSchema(call);
       const problem = this.#tableCallProblem(call);
       if (problem !== undefined) return this.#refuse(problem);
-      if (this.#lacksFields(call)) return this.#call.fail(fieldsRequest);
+      if (this.#lacksFields(call)) return this.#incoming.fail(fieldsRequest);
     }
-    // If the previous call still has its turn, this one waits for it, or is refused if its caller
-    // may have no more calls waiting.
-    const predecessor = this.#owner.callTurns.predecessorOf(call);
+    this.#dispatchAfterPredecessor(call, decoded.input);
+    this.#beginTurn(call);
+  }
+
+  #decodingProblem(body: Uint8Array): string {
+    if (isSessionCall(body)) return "the session call is malformed";
+    return `${this.#incoming.method.service.name} is a session type, so a call needs a key: use ` +
+      "node.session(definition, key), and upgrade gateways that do not support sessions";
+  }
+
+  /** Waits for the previous call's turn to end. Refuses a caller with too many calls waiting. */
+  #dispatchAfterPredecessor(call: SessionCall, input: unknown): void {
+    const predecessor = this.#server.callTurns.predecessorOf(call);
     if (predecessor === undefined) {
       this.#dispatchInTurn(call, input);
-    } else if (this.#owner.mayWaitForTurn(this.#call.caller)) {
-      predecessor.then(() => serveOnStack(this.#call, () => this.#dispatchInTurn(call, input)));
+    } else if (this.#server.mayWaitForTurn(this.#incoming.caller)) {
+      predecessor.then(() => serveOnStack(this.#incoming, () => this.#dispatchInTurn(call, input)));
     } else {
-      this.#call.threw(outOfTurn());
+      this.#incoming.threw(outOfTurn());
     }
-    // A call that has already finished needs no turn for its successor to wait for.
+  }
+
+  /** Makes the caller's next call wait for this one, unless this one has finished already. */
+  #beginTurn(call: SessionCall): void {
     if (this.#hasTurnEnded) return;
-    const { admission, name } = this.#call.method;
-    if (admission?.isPipelined(name, call)) this.#turn = this.#owner.callTurns.begin(call);
+    const { admission, name } = this.#incoming.method;
+    if (admission?.isPipelined(name, call)) this.#turn = this.#server.callTurns.begin(call);
   }
 
   #refuse(message: string): void {
-    this.#call.fail({ code: "invalid_argument", message, mayHaveRun: false });
+    this.#incoming.fail({ code: "invalid_argument", message, mayHaveRun: false });
   }
 
   /** The version of the table's records on this host. Undefined unless this is a table's method. */
   get #hostVersion(): number | undefined {
-    return stateVersionOf(this.#call.method.definition);
+    return stateVersionOf(this.#incoming.method.definition);
   }
 
   #hasOtherStateVersion({ stateVersion }: SessionCall): boolean {
@@ -114,19 +120,19 @@ export class ServedSessionCall {
     const { stateVersion, otherKeys, transaction } = call;
     const hostVersion = this.#hostVersion;
     // `authorize` takes one key, and an input that this host's schema has parsed.
-    const needsAuthorize = isFromGateway(this.#call);
+    const needsAuthorize = isFromGateway(this.#incoming);
     if (needsAuthorize && this.#hasOtherStateVersion(call)) {
       return `the caller has state version ${stateVersion}, but the host has version ${hostVersion}`;
     }
     if (otherKeys === undefined) return undefined;
-    const isTableRead = hostVersion !== undefined && this.#call.method.name === "get";
+    const isTableRead = hostVersion !== undefined && this.#incoming.method.name === "get";
     const takesSeveralKeys = isTableRead && transaction === undefined && !needsAuthorize;
     return takesSeveralKeys ? undefined : "the call takes one key";
   }
 
   /** True if the caller of a table's write has another schema, and has not described its fields. */
   #lacksFields({ tableCaller }: SessionCall): boolean {
-    const { name, service } = this.#call.method;
+    const { name, service } = this.#incoming.method;
     const hasOnlyDigest = tableCaller?.digest !== undefined && tableCaller.mask === undefined;
     if (!hasOnlyDigest || this.#hostVersion === undefined) return false;
     if (name === "get" || name === "delete") return false;
@@ -135,13 +141,13 @@ export class ServedSessionCall {
   }
 
   #dispatchInTurn(call: SessionCall, input: unknown): void {
-    if (this.#call.over) return this.#call.finish();
-    const { admission, name } = this.#call.method;
+    if (this.#incoming.over) return this.#incoming.finish();
+    const { admission, name } = this.#incoming.method;
     if (call.after !== undefined) {
       // Its predecessor may have failed or not have arrived. If so, the caller sends this call
       // again.
-      const mayRun = this.#call.deadline() > 0 && admission?.mayRunAhead(name, call);
-      if (!mayRun) return this.#call.threw(outOfTurn());
+      const mayRun = this.#incoming.deadline() > 0 && admission?.mayRunAhead(name, call);
+      if (!mayRun) return this.#incoming.threw(outOfTurn());
       this.hasRunAhead = true;
     }
     if (call.idempotencyKey !== undefined) {
@@ -154,7 +160,7 @@ export class ServedSessionCall {
       }
     }
     if (this.#hostVersion !== undefined) this.unparsedInput = input;
-    this.#call.dispatch(input);
+    this.#incoming.dispatch(input);
   }
 
   /**
@@ -164,7 +170,7 @@ export class ServedSessionCall {
   endTurn(): void {
     this.#hasTurnEnded = true;
     if (this.#turn === undefined) return;
-    this.#owner.callTurns.end(this.#turn);
+    this.#server.callTurns.end(this.#turn);
     this.#turn = undefined;
   }
 }

@@ -246,6 +246,13 @@ export function resumeAfterReload(
     session = { ...args.session!, position: after };
     wasAccepted = true;
   };
+  /** Subscribes again on the next layer. Returns undefined unless the node is reloading. */
+  const resubscribe = (): Promise<unknown> | undefined => {
+    // The timeout applies only until the subscription is first accepted.
+    const options = wasAccepted ? { ...args.options, timeout: undefined } : args.options;
+    const spentMs = 0;
+    return takeOver?.(method, [input, options, session], spentMs);
+  };
   let source = sourceOf(subscribe({ ...args, subscribed: notePosition }) as AsyncIterable<unknown>);
   const next = async (): ReturnType<typeof source.next> => {
     try {
@@ -255,10 +262,7 @@ export function resumeAfterReload(
       if (sequence !== undefined) notePosition(sequence);
       return item;
     } catch (error) {
-      if (codeOf(error) !== "closed") throw error;
-      // The timeout applies only until the subscription is first accepted.
-      const options = wasAccepted ? { ...args.options, timeout: undefined } : args.options;
-      const continued = takeOver?.(method, [input, options, session], 0);
+      const continued = codeOf(error) === "closed" ? resubscribe() : undefined;
       if (!continued) throw error;
       source = sourceOnDemand(() => continued as Promise<AsyncIterable<unknown>>);
       return await source.next();

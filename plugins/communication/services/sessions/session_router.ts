@@ -239,29 +239,34 @@ export class SessionRouter implements Disposable {
   }
 
   /** Returns a usable link to a node. If there is none, starts a dial and returns the reason. */
-  linkOrProblem(owner: string, streaming: boolean): PeerLink | string {
-    const { peers, host } = this.#deps;
+  linkOrProblem(node: string, streaming: boolean): PeerLink | string {
     const use = streaming ? "stream" : "spread";
-    const link = peers.link(owner, use);
+    const link = this.#deps.peers.link(node, use);
     // A stream avoids a link that has too many already, and dials a further one.
     if (link?.usable && !(streaming && link.crowded)) return link;
+    return this.#dialIfDue(node, use).problem;
+  }
+
+  /** Returns the latest dial to a node. Once a dial succeeds, all active calls are reviewed. */
+  #dialIfDue(node: string, use: "stream" | "spread"): Dial {
+    const { peers, host } = this.#deps;
     if (this.#dials.size >= maxCachedEntries) this.#dials.clear();
-    const dial = this.#dials.get(owner) ?? { retryAtMs: 0, problem: `${owner} is not responding` };
-    if (host.now() < dial.retryAtMs) return dial.problem;
-    this.#dials.set(owner, dial);
+    const dial = this.#dials.get(node) ?? { retryAtMs: 0, problem: `${node} is not responding` };
+    if (host.now() < dial.retryAtMs) return dial;
+    this.#dials.set(node, dial);
     dial.retryAtMs = Infinity; // No other dial starts until this one has ended.
     withoutCallContext(async () => {
       try {
-        await peers.connect(owner, { use });
+        await peers.connect(node, { use });
       } catch (error) {
-        dial.problem = `${owner} could not be reached: ${textOf(error)}`;
+        dial.problem = `${node} could not be reached: ${textOf(error)}`;
         return;
       } finally {
         dial.retryAtMs = host.now() + redialMs;
       }
       for (const type of this.#types.values()) type.review();
     });
-    return dial.problem;
+    return dial;
   }
 
   /** This node's link to itself. */
@@ -290,18 +295,18 @@ export class SessionRouter implements Disposable {
       hosts = new Map();
       this.#hosts.set(link, hosts);
     }
-    const known = hosts.get(name);
-    if (known?.revision === revision) return known;
+    const cached = hosts.get(name);
+    if (cached?.revision === revision) return cached;
     const { id, generation } = link.peer;
     const refusal = id === self ? undefined : policy.refusal(link.peer, "host", name);
     const listed = directory.serving(name)
       .find((it) => it.node === id && it.generation === generation);
     // A host that drains withdraws its offer before its shards have moved.
-    const offer = listed ?? known?.offer;
-    const host = { revision, refusal, offer, isListed: !!listed };
+    const offer = listed ?? cached?.offer;
+    const known = { revision, refusal, offer, isListed: !!listed };
     if (hosts.size >= maxCachedEntries) hosts.clear();
-    hosts.set(name, host);
-    return host;
+    hosts.set(name, known);
+    return known;
   }
 
   /** True if some running node offers this version of a type, or a higher one. */

@@ -119,24 +119,26 @@ function withoutNewFields(newer: Schema, older: Schema | undefined): JsonSchema 
 /** True if the older schema accepts a value without dropping a field that the newer one knows. */
 function keepsValue(older: Schema, newer: Schema, value: unknown): boolean {
   if (value === undefined || isSame(older, newer)) return true;
-  const oldVariants = variantsOf(older);
-  const newVariants = variantsOf(newer);
-  if (oldVariants.length > 1 || newVariants.length > 1) {
-    // The value may belong to several new variants. Each needs an old variant that keeps its
-    // fields.
-    const newMatches = newVariants.filter((it) => mayMatch(it, value));
-    const oldMatches = oldVariants.filter((it) => mayMatch(it, value));
-    return oldMatches.length > 0 &&
-      newMatches.every((it) => oldMatches.some((old) => keepsValue(old, it, value)));
-  }
+  if (isUnion(older) || isUnion(newer)) return keepsVariant(older, newer, value);
   if (older.enum && newer.enum) return older.enum.includes(value);
   const isList = Array.isArray(value) || value instanceof Set || value instanceof Map;
   if (older.items && newer.items && isList) {
     return isSameExcept(older, newer, "items") &&
       [...value].every((it) => keepsValue(older.items!, newer.items!, it));
   }
-  if (!older.properties || !newer.properties || !isContainer(value)) return false;
-  const fields = value as Record<string, unknown>;
+  return isContainer(value) && keepsFields(older, newer, value as Record<string, unknown>);
+}
+
+/** A value may belong to several new variants. Each needs an old variant that keeps its fields. */
+function keepsVariant(older: Schema, newer: Schema, value: unknown): boolean {
+  const newMatches = variantsOf(newer).filter((it) => mayMatch(it, value));
+  const oldMatches = variantsOf(older).filter((it) => mayMatch(it, value));
+  return oldMatches.length > 0 &&
+    newMatches.every((it) => oldMatches.some((old) => keepsValue(old, it, value)));
+}
+
+function keepsFields(older: Schema, newer: Schema, fields: Record<string, unknown>): boolean {
+  if (!older.properties || !newer.properties) return false;
   if (!isSameExcept(older, newer, "properties", "required")) return false;
   if (older.required?.some((name) => fields[name] === undefined)) return false;
   return Object.entries(newer.properties).every(([name, schema]) => {
@@ -163,30 +165,32 @@ function mayMatch(schema: Schema & { readonly const?: unknown }, value: unknown)
 /** True if every value of the older schema has what the newer one promises. */
 function isSubtype(older: Schema, newer: Schema): boolean {
   if (isSame(older, newer)) return true;
-  const oldVariants = variantsOf(older);
-  const newVariants = variantsOf(newer);
-  if (oldVariants.length > 1 || newVariants.length > 1) {
-    return oldVariants.every((old) => newVariants.some((it) => isSubtype(old, it)));
+  if (isUnion(older) || isUnion(newer)) {
+    const newVariants = variantsOf(newer);
+    return variantsOf(older).every((old) => newVariants.some((it) => isSubtype(old, it)));
   }
   if (older.enum && newer.enum) return older.enum.every((it) => newer.enum!.includes(it));
   if (older.items && newer.items) {
     return older.type === newer.type && isSubtype(older.items, newer.items);
   }
-  if (older.type !== "object" || newer.type !== "object") return false;
+  return older.type === "object" && newer.type === "object" && isObjectSubtype(older, newer);
+}
+
+function isObjectSubtype(older: Schema, newer: Schema): boolean {
   const oldAdditional = older.additionalProperties;
   const newAdditional = newer.additionalProperties;
-  if (
-    typeof oldAdditional === "object" && typeof newAdditional === "object" &&
-    !isSubtype(oldAdditional, newAdditional)
-  ) {
-    return false;
-  }
+  const areRecords = typeof oldAdditional === "object" && typeof newAdditional === "object";
+  if (areRecords && !isSubtype(oldAdditional, newAdditional)) return false;
   if (newer.required?.some((name) => !older.required?.includes(name))) return false;
   return Object.entries(newer.properties ?? {}).every(([name, schema]) => {
     const old = propertyOf(older, name);
     // A field that the older schema lacks is optional in the newer one, as was checked above.
     return old === undefined || isSubtype(old, schema);
   });
+}
+
+function isUnion(schema: Schema): boolean {
+  return variantsOf(schema).length > 1;
 }
 
 function variantsOf(schema: Schema): readonly Schema[] {

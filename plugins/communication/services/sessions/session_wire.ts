@@ -154,9 +154,7 @@ export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefi
   const key = otherKeys === undefined ? keys : keys[0];
   if (otherKeys !== undefined && !areOtherKeys(otherKeys)) return undefined;
   if (keyProblem(key) !== undefined || !isId(client)) return undefined;
-  if (!Number.isSafeInteger(sequence) || !Number.isSafeInteger(acknowledged)) return undefined;
-  if (sequence < 1 || acknowledged < 0 || acknowledged > sequence) return undefined;
-  if (after !== undefined && !(Number.isSafeInteger(after) && after < sequence)) return undefined;
+  if (!areCallNumbers(sequence, acknowledged, after)) return undefined;
   if (extras !== null && !areExtras(extras)) return undefined;
   // By index, because an array pattern would run an iterator for every call.
   const {
@@ -179,8 +177,7 @@ export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefi
   };
   if (Number.isSafeInteger(stateVersion)) Object.assign(call, { stateVersion });
   if (tableCaller !== undefined) {
-    const schema = tableCallerSchema._zod.innerType; // `unwrap()` would build it again.
-    const parsed = parseValue(schema, tableCaller) as SchemaResult<unknown>;
+    const parsed = parseTableCaller(tableCaller);
     if (parsed.issues !== undefined) return undefined;
     Object.assign(call, { tableCaller: parsed.value });
   }
@@ -189,6 +186,21 @@ export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefi
   if (after !== undefined) Object.assign(call, { after: after || undefined, isPipelined: true });
   if (call.key !== key) Object.assign(call, { isKeyMarked: true });
   return { call, input };
+}
+
+function areCallNumbers(
+  sequence: number,
+  acknowledged: number,
+  after: number | undefined,
+): boolean {
+  if (!Number.isSafeInteger(sequence) || !Number.isSafeInteger(acknowledged)) return false;
+  if (sequence < 1 || acknowledged < 0 || acknowledged > sequence) return false;
+  return after === undefined || (Number.isSafeInteger(after) && after < sequence);
+}
+
+function parseTableCaller(value: unknown): SchemaResult<unknown> {
+  const schema = tableCallerSchema._zod.innerType; // `unwrap()` would build it again.
+  return parseValue(schema, value) as SchemaResult<unknown>;
 }
 
 function areOtherKeys(keys: readonly unknown[]): boolean {
