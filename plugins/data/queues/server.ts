@@ -53,11 +53,12 @@ export interface QueueServer {
 
 /** Starts the hosting of shards on a full node, and registers routes, metrics and health. */
 export function startServer(
-  { host, needs, own, contribute }: QueuesScope,
+  scope: QueuesScope,
   connection: Connection,
   published: PublishedQueues,
   draining: AbortSignal,
 ): QueueServer {
+  const { host, needs, own, contribute } = scope;
   const { id: node, type } = needs.identity.self;
   const longPolls = own(new LongPolls(host));
   const hosting = new QueueHost({
@@ -69,14 +70,7 @@ export function startServer(
   const starts = new JobStarts(host);
   const isShortOfMemory = (): boolean => [...needs.shortages].some((it) => it());
   const workers = new Set<Worker>();
-  if (type === "sclerotia") {
-    let hosted: AsyncDisposable | undefined;
-    const start = () => {
-      hosted ??= needs.shards.each((it) => hosting.host(it.hostEngine));
-    };
-    // The shards are hosted only once some node has used a queue. See requests/connection.ts.
-    needs.engines.each((it) => followKey(host, it, queuesEnabled, (marker) => marker && start()));
-  }
+  if (type === "sclerotia") hostShardsOnceEnabled(scope, hosting);
   const quiescing = new QuiescingWorkers(connection, node);
   contribute(holders, {
     holdings: () => [],
@@ -89,18 +83,7 @@ export function startServer(
       return () => Array.from(workers, (it) => it.runningWork);
     },
   });
-  contribute(applicationSources, queuesSource(connection));
-  contribute(
-    adminRoutes,
-    queueRoutes(connection, (entry) => {
-      for (const audit of needs.audits) audit.note({ ...entry, node, type });
-    }),
-  );
-  for (const family of hosting.metrics()) contribute(metricFamilies, family);
-  contribute(healthSources, () => {
-    const reason = hosting.problem ?? workers.values().find((it) => it.problem)?.problem;
-    return healthOf(reason, reason === undefined ? hosting.warning : undefined);
-  });
+  serveOperators(scope, connection, hosting, workers);
   return {
     hasWorker: (queue) => workers.values().some((it) => it.queue === queue),
     hasRunningJobs: (queue) => workers.values().some((it) => it.runsJobOf(queue)),
@@ -130,4 +113,35 @@ export function startServer(
       });
     },
   };
+}
+
+/** The shards are hosted only once some node has used a queue. See requests/connection.ts. */
+function hostShardsOnceEnabled({ host, needs }: QueuesScope, hosting: QueueHost): void {
+  let hosted: AsyncDisposable | undefined;
+  const start = () => {
+    hosted ??= needs.shards.each((it) => hosting.host(it.hostEngine));
+  };
+  needs.engines.each((it) => followKey(host, it, queuesEnabled, (marker) => marker && start()));
+}
+
+/** Registers the queues' status, admin routes, metrics and health. */
+function serveOperators(
+  { needs, contribute }: QueuesScope,
+  connection: Connection,
+  hosting: QueueHost,
+  workers: ReadonlySet<Worker>,
+): void {
+  const { id: node, type } = needs.identity.self;
+  contribute(applicationSources, queuesSource(connection));
+  contribute(
+    adminRoutes,
+    queueRoutes(connection, (entry) => {
+      for (const audit of needs.audits) audit.note({ ...entry, node, type });
+    }),
+  );
+  for (const family of hosting.metrics()) contribute(metricFamilies, family);
+  contribute(healthSources, () => {
+    const reason = hosting.problem ?? workers.values().find((it) => it.problem)?.problem;
+    return healthOf(reason, reason === undefined ? hosting.warning : undefined);
+  });
 }

@@ -182,17 +182,9 @@ export class Adder {
     return !isLikelyInTime;
   }
 
-  /**
-   * Sends a batch and settles its adds. Never rejects.
-   * @returns the adds to send again. If the policy refuses one add, the others are not stored
-   * either.
-   */
+  /** Sends a batch and settles its adds. Returns those to send again, and never rejects. */
   async #send(batch: readonly Add[]): Promise<readonly Add[]> {
-    // The request lasts until the latest deadline. Adds with an earlier one time out by themselves.
-    const untilMs = Math.max(...batch.map((it) => it.untilMs));
-    for (const add of batch) {
-      if (untilMs - add.untilMs < sameDeadlineMs) add.deadline.cancel();
-    }
+    const untilMs = shareLatestDeadline(batch);
     const request = { open: new Set(batch), abort: new AbortController() };
     const { signal } = request.abort;
     const sinceMs = this.#connection.host.now();
@@ -206,25 +198,23 @@ export class Adder {
       });
       this.#problem = undefined;
       this.#durations.record("add", sinceMs, this.#connection.host.now());
-      for (const [position, add] of batch.entries()) {
-        const added = results[position];
-        // The queue has no room for this add's jobs.
-        if (added === null) add.answer.reject(queueFull(this.#queue));
-        else add.answer.resolve(added);
-      }
+      this.#answerAdds(batch, results);
+      return [];
     } catch (error) {
       if (!signal.aborted) this.#problem = textOf(error);
-      const { group } = refusedPart(error);
-      const refused = group === undefined ? undefined : batch[group];
-      if (refused !== undefined) {
-        refused.answer.reject(error);
-        return [...request.open].filter((it) => it !== refused);
-      }
-      for (const add of batch) add.answer.reject(error);
+      return rejectAdds(batch, request.open, error);
     } finally {
       this.#request = undefined;
     }
-    return [];
+  }
+
+  /** @param results has null for an add for whose jobs the queue has no room. */
+  #answerAdds(batch: readonly Add[], results: readonly (AddedJob[] | null)[]): void {
+    for (const [position, add] of batch.entries()) {
+      const added = results[position];
+      if (added === null) add.answer.reject(queueFull(this.#queue));
+      else add.answer.resolve(added);
+    }
   }
 
   /** Fails one add, and aborts the request in flight if no other add waits for it. */
@@ -261,4 +251,31 @@ export class Adder {
     const message = `add() of the queue "${this.#queue}" was aborted by the caller's signal`;
     return new CallError("aborted", message, { mayHaveRun: isSent, cause: signal.reason });
   }
+}
+
+/**
+ * Returns the deadline of a batch's request, which is the latest of its adds. Only the adds with a
+ * clearly earlier deadline still time out by themselves.
+ */
+function shareLatestDeadline(batch: readonly Add[]): number {
+  const untilMs = Math.max(...batch.map((it) => it.untilMs));
+  for (const add of batch) {
+    if (untilMs - add.untilMs < sameDeadlineMs) add.deadline.cancel();
+  }
+  return untilMs;
+}
+
+/**
+ * Rejects the adds of a failed request. If the policy has refused one add, only that one fails. The
+ * other open adds were not stored either, and are returned to be sent again.
+ */
+function rejectAdds(batch: readonly Add[], open: ReadonlySet<Add>, error: unknown): Add[] {
+  const { group } = refusedPart(error);
+  const refused = group === undefined ? undefined : batch[group];
+  if (refused === undefined) {
+    for (const add of batch) add.answer.reject(error);
+    return [];
+  }
+  refused.answer.reject(error);
+  return [...open].filter((it) => it !== refused);
 }

@@ -95,6 +95,7 @@ type Methods = ReturnType<typeof serviceOf>["methods"];
 type ResultAnswer = z.input<Methods["result"]["output"]>;
 type WatchItem = z.input<Methods["watch"]["stream"]>;
 
+type AccessRequest = Parameters<UntypedAuthorize>[0];
 type Registration = AsyncDisposable & ReadinessProbe;
 
 /** The queues of this node's workers, and the services of the published ones. */
@@ -199,25 +200,29 @@ function originOf({ id }: NewJob, { metadata }: CallContext): NewJob["origin"] {
 }
 
 /** Gives the application's function the job's key and input, instead of the request's fields. */
-function authorizeJobs({ definition, client, authorize }: PublishedQueue): UntypedAuthorize {
-  const schema = definition.queue.input;
-  return async (request) => {
-    if (request.method === "add") {
-      const { input, key, ...options } = request.input as z.output<Methods["add"]["input"]>;
-      const parsed = await parseValue(schema, input);
-      if (parsed.issues !== undefined) throw inputError(parsed.issues);
-      const job = { key, input: parsed.value, options };
-      return await authorize({ ...request, ...job });
-    }
-    const { id } = request.input as z.output<Methods["result"]["input"]>;
-    const job = await findJob(client, id).catch(rethrowToCaller);
-    if (job === undefined) throw noSuchJob(definition.name, id);
-    const parsed = await parseValue(schema, job.input);
-    // A job of an earlier version may not match the schema any more.
-    const input = parsed.issues === undefined ? parsed.value : job.input;
-    // A rule that guards `result` must not let `watch` through.
-    return await authorize({ ...request, method: "result", key: job.key, input });
-  };
+function authorizeJobs(queue: PublishedQueue): UntypedAuthorize {
+  return (request) =>
+    request.method === "add" ? authorizeNewJob(queue, request) : authorizeStoredJob(queue, request);
+}
+
+async function authorizeNewJob({ definition, authorize }: PublishedQueue, request: AccessRequest) {
+  const { input, key, ...options } = request.input as z.output<Methods["add"]["input"]>;
+  const parsed = await parseValue(definition.queue.input, input);
+  if (parsed.issues !== undefined) throw inputError(parsed.issues);
+  const job = { key, input: parsed.value, options };
+  return await authorize({ ...request, ...job });
+}
+
+/** `watch` shows the result too, so it is authorized as `result`, and one rule guards both. */
+async function authorizeStoredJob(queue: PublishedQueue, request: AccessRequest) {
+  const { definition, client, authorize } = queue;
+  const { id } = request.input as z.output<Methods["result"]["input"]>;
+  const job = await findJob(client, id).catch(rethrowToCaller);
+  if (job === undefined) throw noSuchJob(definition.name, id);
+  const parsed = await parseValue(definition.queue.input, job.input);
+  // A job of an earlier version may not match the schema any more.
+  const input = parsed.issues === undefined ? parsed.value : job.input;
+  return await authorize({ ...request, method: "result", key: job.key, input });
 }
 
 /** Streams a job's state and progress. As for `result`, the reasons of failures are left out. */

@@ -9,23 +9,23 @@ import type { Connection } from "../requests/connection.ts";
 import { arrivalMs, type JobEnd, maxAwaited, refusedPart } from "../requests/wire.ts";
 
 /** Beyond this many long polls, the oldest is merged into the next. */
-const maxRequests = 64;
+const maxPolls = 64;
 /** The longest delay that a timer supports. A longer timeout gets no timer. */
 const maxTimerMs = 2 ** 31 - 1;
 /** The pause after a failed long poll, in ms. */
 const retryMs = 500;
 
-interface Request {
+interface Poll {
   readonly abort: AbortController;
   /** The number of calls that still wait for its answer. */
-  waiters: number;
+  waiterCount: number;
 }
 
 interface Waiter extends PromiseWithResolvers<JobEnd> {
   readonly id: string;
   readonly sinceMs: number;
   /** The long poll that asks for its job now, if any. */
-  request?: Request | undefined;
+  poll?: Poll | undefined;
 }
 
 /** The calls of `result` for one queue. */
@@ -33,9 +33,9 @@ export class Results {
   readonly #connection: Connection;
   readonly #queue: string;
   readonly #waiters = new Set<Waiter>();
-  /** The requests in flight, oldest first. */
-  readonly #requests = new Set<Request>();
-  #isSendDue = false;
+  /** The long polls in flight, oldest first. */
+  readonly #polls = new Set<Poll>();
+  #isPollDue = false;
 
   constructor(connection: Connection, queue: string) {
     this.#connection = connection;
@@ -67,59 +67,59 @@ export class Results {
     }
   }
 
-  /** Also aborts its request, if no other waiter needs that. */
+  /** Also aborts its long poll, if no other waiter needs that. */
   #removeWaiter(waiter: Waiter): void {
     this.#waiters.delete(waiter);
     this.#connection.countResultWait(this.#queue, -1);
-    const { request } = waiter;
-    if (request === undefined) return;
-    request.waiters--;
-    if (request.waiters === 0) request.abort.abort();
+    const { poll } = waiter;
+    if (poll === undefined) return;
+    poll.waiterCount--;
+    if (poll.waiterCount === 0) poll.abort.abort();
   }
 
-  /** Sends a long poll for the waiters that have none, and the next one when that has ended. */
+  /** After this turn of the event loop, starts one long poll for all waiters that have none. */
   async #pollSoon(): Promise<void> {
-    if (this.#isSendDue) return;
+    if (this.#isPollDue) return;
+    this.#isPollDue = true;
+    await this.#connection.host.barrier();
+    this.#isPollDue = false;
+    if (this.#waiters.values().every((it) => it.poll !== undefined)) return;
+    const merged = this.#polls.size >= maxPolls ? this.#polls.values().next().value : undefined;
+    merged?.abort.abort();
+    void this.#runPoll([...this.#waiters].filter((it) => !it.poll || it.poll === merged));
+  }
+
+  /** Asks for these waiters' jobs, and settles those that have ended. The others poll again. */
+  async #runPoll(waiters: readonly Waiter[]): Promise<void> {
     const { host, signal: stopped } = this.#connection;
-    this.#isSendDue = true;
-    await host.barrier(); // Lets the calls of this turn of the event loop share the request.
-    this.#isSendDue = false;
-    if (this.#waiters.values().every((it) => it.request !== undefined)) return;
-    const waiters = this.#collectWaiters();
-    const request = { abort: new AbortController(), waiters: waiters.length };
-    const { signal } = request.abort;
-    for (const it of waiters) it.request = request;
-    this.#requests.add(request);
+    const poll = { abort: new AbortController(), waiterCount: waiters.length };
+    const { signal } = poll.abort;
+    for (const it of waiters) it.poll = poll;
+    this.#polls.add(poll);
     try {
-      const ids = waiters.map((it) => it.id);
-      // A session's handler may have added a job that has not reached the queue yet. So the primary
-      // does not report a job as unknown while its wait is this fresh.
-      const fresh = waiters.filter((it) => host.now() - it.sinceMs < arrivalMs).map((it) => it.id);
-      const ends = await this.#connection.request(this.#queue, "wait", { ids, fresh }, { signal });
-      resolveEnded(waiters, ends);
+      resolveEnded(waiters, await this.#requestEnds(waiters, signal));
     } catch (error) {
       const isPermanent = hasTrait(error, "needsOperator");
       if (isPermanent) rejectRefused(waiters, error);
       else await host.sleep(retryMs, anySignal(signal, stopped)).catch(() => {});
     }
-    this.#requests.delete(request);
-    for (const it of waiters) if (it.request === request) it.request = undefined;
+    this.#polls.delete(poll);
+    for (const it of waiters) if (it.poll === poll) it.poll = undefined;
     if (stopped.aborted) {
       this.#waiters.forEach((it) => it.reject(new MycnetError("closed", "this node is stopping")));
       return;
     }
-    // An aborted request has no waiters left: they have gone, or another request has taken them.
+    // An aborted poll has no waiters left: they have gone, or were merged into another poll.
     if (!signal.aborted) void this.#pollSoon();
   }
 
-  /**
-   * Returns the waiters of the next request. At the limit, it also takes over those of the oldest.
-   */
-  #collectWaiters(): Waiter[] {
-    const isAtLimit = this.#requests.size >= maxRequests;
-    const oldest = isAtLimit ? this.#requests.values().next().value : undefined;
-    oldest?.abort.abort();
-    return [...this.#waiters].filter((it) => it.request === undefined || it.request === oldest);
+  #requestEnds(waiters: readonly Waiter[], signal: AbortSignal): Promise<readonly JobEnd[]> {
+    const { host } = this.#connection;
+    const ids = waiters.map((it) => it.id);
+    // A session's handler may have added a job that has not reached the queue yet. So the primary
+    // does not report a job as unknown while its wait is this fresh.
+    const fresh = waiters.filter((it) => host.now() - it.sinceMs < arrivalMs).map((it) => it.id);
+    return this.#connection.request(this.#queue, "wait", { ids, fresh }, { signal });
   }
 }
 
@@ -131,7 +131,7 @@ function resolveEnded(waiters: readonly Waiter[], ends: readonly JobEnd[]): void
   }
 }
 
-/** Fails all waiters of a request, or only those of one job if the policy has refused just that. */
+/** Fails all waiters of a poll, or only those of one job if the policy has refused just that. */
 function rejectRefused(waiters: readonly Waiter[], error: unknown): void {
   const { id } = refusedPart(error);
   for (const waiter of waiters) {

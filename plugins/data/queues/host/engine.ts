@@ -80,44 +80,56 @@ export class QueueEngine implements ShardEngine {
   }
 
   async call(method: string, input: unknown, context: SessionCallContext): Promise<unknown> {
-    const { caller, sessionCall: { key } } = context;
+    const { caller, sessionCall: { key: name } } = context;
     if (method === "queues") {
       return this.statuses().filter((it) => this.#accessOf(caller, it.name).maySeeStatus);
     }
     if (!Object.hasOwn(requests, method)) {
       throw new CallError("invalid_argument", `${method} needs a transaction`);
     }
-    const access = this.#accessOf(caller, key);
+    const access = this.#accessOf(caller, name);
     access.authorize(method, input);
-    if (method === "pause" && input === false && this.#shard.isPaused) {
-      const remedy = "Run `mycnet restore --unpause` first.";
-      throw new CallError("conflict", "all queues are paused by a restore", { remedy });
-    }
-    const earlierWork = this.#waitForEarlierJobs(key, method, () => context.deadline());
-    if (earlierWork !== undefined) await earlierWork;
+    this.#refuseResumeAfterRestore(method, input);
+
+    const earlierJobs = this.#waitForEarlierJobs(name, method, () => context.deadline());
+    const hasToWait = earlierJobs !== undefined;
+    if (hasToWait) await earlierJobs;
+
     const permitted = access.permittedInput(method, input) as never;
-    const answer = (): unknown =>
-      requests[method as keyof typeof requests](this.#openWithinLimit(key), permitted, context);
+    const handle = (): unknown =>
+      requests[method as keyof typeof requests](this.#openWithinLimit(name), permitted, context);
     const { policy } = this.#dependencies;
-    const { revision } = policy;
+    const revisionBefore = policy.revision;
     let result: unknown;
     if (isQuery(method, input)) {
-      result = await this.#shard.query(`listings of ${key}`, context, answer);
-    } else if (earlierWork === undefined) {
-      result = await answer();
+      result = await this.#shard.query(`listings of ${name}`, context, handle);
+    } else if (hasToWait) {
+      result = await this.#handleUnlessRepeated(context, handle);
     } else {
-      // A retry of this call may have run during the wait, so it is deduplicated again.
-      result = await this.#shard.load([], context, answer);
+      result = await handle();
     }
-    const hasPolicyChanged = policy.revision !== revision;
+
+    const hasPolicyChanged = policy.revision !== revisionBefore;
     if (hasPolicyChanged && longPollRequests.includes(method)) access.authorize(method, input);
     return result;
   }
 
+  #refuseResumeAfterRestore(method: string, input: unknown): void {
+    const isResume = method === "pause" && input === false;
+    if (!isResume || !this.#shard.isPaused) return;
+    const remedy = "Run `mycnet restore --unpause` first.";
+    throw new CallError("conflict", "all queues are paused by a restore", { remedy });
+  }
+
+  /** A retry may have run while a call waited. Loading no rows deduplicates the call again. */
+  #handleUnlessRepeated(context: SessionCallContext, handle: () => unknown): Promise<unknown> {
+    return this.#shard.load([], context, handle);
+  }
+
   changes({ id = "" }: ChangesInput, context: SessionCallContext): AsyncIterable<unknown> {
-    const { caller, sessionCall: { key } } = context;
-    this.#accessOf(caller, key).authorize("get", id);
-    return this.#openWithinLimit(key).notices.open(id);
+    const { caller, sessionCall: { key: name } } = context;
+    this.#accessOf(caller, name).authorize("get", id);
+    return this.#openWithinLimit(name).notices.open(id);
   }
 
   prefetch(method: string, input: unknown, name: string): Promise<unknown> | undefined {

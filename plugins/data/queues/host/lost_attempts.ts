@@ -27,6 +27,16 @@ interface TakenAttempt {
   readonly request: number;
 }
 
+/** What a worker's request says about one lost attempt. */
+interface Report {
+  readonly token: string;
+  readonly id: string;
+  /** Its outcome if it has ended. `unlisted` if the request says nothing about it. */
+  readonly state: Outcome | "running" | "unlisted";
+  /** False if only the worker knows of the loss, as after a failover. */
+  readonly wasTaken: boolean;
+}
+
 /** The attempts that were taken from the workers of one queue. */
 export class LostAttempts {
   /** By worker and then by token. */
@@ -54,30 +64,19 @@ export class LostAttempts {
     const { queue, time } = step;
     const taken = this.#taken.get(worker.id);
     if (!taken?.size && request.overdue === undefined) return [];
-    const outcomes = new Map(request.outcomes);
-    const holding = new Set(request.holding);
-    // The ids of the jobs, by token. After a failover, only the worker's `overdue` list has them.
-    const ids = new Map(request.overdue);
-    for (const [token, { id, request: number }] of taken ?? []) {
-      ids.set(token, id);
-      // The worker is done with the request whose answer had this job, yet does not list the job.
-      const neverArrived = number <= request.settled && !holding.has(token) && !outcomes.has(token);
-      if (neverArrived) outcomes.set(token, unstarted);
-    }
     const standIns: Job[] = [];
-    for (const [token, id] of ids) {
-      const outcome = outcomes.get(token);
-      const wasTaken = taken?.has(token) ?? false;
-      if (outcome !== undefined) taken?.delete(token);
+    for (const { token, id, state, wasTaken } of reportsOf(request, taken)) {
+      const hasEnded = state !== "running" && state !== "unlisted";
+      if (hasEnded) taken?.delete(token);
       const job = queue.get(id);
       if (job === undefined) continue;
       const attempt = { token, worker, request: request.number };
-      if (outcome !== undefined) {
+      if (hasEnded) {
         // The worker is alive, so the job has not crashed it. A blocked event loop still counts.
-        if (wasTaken && outcome.kind !== "lost") refuteLoss(queue, job);
-        const standIn = this.#applyOutcome(step, job, attempt, outcome);
+        if (wasTaken && state.kind !== "lost") refuteLoss(queue, job);
+        const standIn = this.#applyOutcome(step, job, attempt, state);
         if (standIn !== undefined) standIns.push(standIn);
-      } else if (holding.has(token)) {
+      } else if (state === "running") {
         const isResumed = resumeAttempt(queue, job, attempt, time);
         if (isResumed) taken?.delete(token);
       }
@@ -106,4 +105,27 @@ export class LostAttempts {
     }
     return undefined;
   }
+}
+
+/** Lists the attempts that the worker calls overdue, and those that were taken from it. */
+function reportsOf(
+  request: SyncRequest,
+  taken: ReadonlyMap<string, TakenAttempt> = new Map(),
+): Report[] {
+  const outcomes = new Map(request.outcomes);
+  const holding = new Set(request.holding);
+  const stateOf = (token: string): Report["state"] => {
+    const outcome = outcomes.get(token);
+    if (outcome !== undefined) return outcome;
+    if (holding.has(token)) return "running";
+    // The worker is done with the request whose answer had this job, yet does not list the job.
+    const neverArrived = taken.has(token) && taken.get(token)!.request <= request.settled;
+    return neverArrived ? unstarted : "unlisted";
+  };
+  const jobIds = new Map(request.overdue);
+  for (const [token, { id }] of taken) jobIds.set(token, id);
+  return Array.from(
+    jobIds,
+    ([token, id]) => ({ token, id, state: stateOf(token), wasTaken: taken.has(token) }),
+  );
 }

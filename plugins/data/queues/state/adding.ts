@@ -46,14 +46,19 @@ export function addJob(queue: Queue, added: NewJob, time: number): AddAnswer {
     if (isConflict(queue.jobs, added, earlier)) return { id, duplicate: true, isConflict: true };
     return { id, duplicate: true };
   }
+  const job = storeJob(queue, added, earlier, time);
+  if (watch?.stop !== undefined) stopJob(queue, job, watch.stop, time);
+  return { id: job.id, duplicate: false };
+}
+
+/** Stores a job that is no duplicate. @param earlier the stored job that it replaces. */
+function storeJob(queue: Queue, added: NewJob, earlier: Job | undefined, time: number): Job {
   if (added.id !== undefined) rememberId(queue, added, time);
   rememberOrigin(queue.jobs, added, time);
   queue.meta.totals.added++;
   const dueAt = added.dueAt ?? time + (added.delayMs ?? 0);
-  // Such jobs change together, so they get ids under which their rows are stored together.
-  const startsInOrder = added.key === undefined && dueAt <= time;
-  const jobId = id ?? (startsInOrder ? queue.ids.grouped(time) : queue.ids.single(time));
-  const job = newRow(jobId, added, time);
+  const id = added.id ?? added.randomId ?? generateId(queue, added, dueAt, time);
+  const job = newRow(id, added, time);
   if (earlier === undefined) {
     queue.jobs.create(job);
     queue.schedule(job, dueAt, time);
@@ -62,8 +67,13 @@ export function addJob(queue: Queue, added: NewJob, time: number): AddAnswer {
   } else {
     replaceRunningJob(queue, earlier, job, dueAt, time);
   }
-  if (watch?.stop !== undefined) stopJob(queue, job, watch.stop, time);
-  return { id: job.id, duplicate: false };
+  return job;
+}
+
+/** Jobs that start in order change together, so they get ids whose rows are stored together. */
+function generateId({ ids }: Queue, { key }: NewJob, dueAt: number, time: number): string {
+  const startsInOrder = key === undefined && dueAt <= time;
+  return startsInOrder ? ids.grouped(time) : ids.single(time);
 }
 
 /**

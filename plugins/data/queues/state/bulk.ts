@@ -84,65 +84,69 @@ export function formatCursor({ after, bound }: Cursor): string {
 
 /** Applies an action to the selected jobs of the next page. */
 export function changePage(queue: Queue, request: BulkRequest, time: number): BulkPage {
-  const { state } = request;
-  const { table } = queue.jobs;
   const { after, bound } = parseCursor(request.after, queue);
-  const indexes = indexesOf(state);
+  const indexes = indexesOf(request.state);
   // The first index that the cursor has not passed.
   const index = indexes.find((it) => after < it + endOfPrefix) ?? indexes.at(-1)!;
-  const entries = queue.jobs.entries(index, after > index ? after : index, pageEntries);
-  const tally = { matched: 0, changed: 0, readBytes: 0 };
-  /** Returns the page with a cursor at this index row, or without one at the end of the walk. */
-  const pageUpTo = (place: string | undefined): BulkPage => ({
-    matched: tally.matched,
-    changed: tally.changed,
-    next: place && formatCursor({ after: place, bound }),
-    // The first page also returns the cursor of the start, with this bound.
-    ...request.after === "" && { start: formatCursor({ after: indexes[0], bound }) },
-  });
+  const page: Page = { request, index, bound, matched: 0, changed: 0, readBytes: 0 };
+  const stoppedAt = walkPage(queue, page, after > index ? after : index, time);
+  const isDone = stoppedAt === undefined && index === indexes.at(-1);
+  const isFirstPage = request.after === "";
+  return {
+    matched: page.matched,
+    changed: page.changed,
+    next: isDone ? undefined : formatCursor({ after: stoppedAt ?? index + endOfPrefix, bound }),
+    ...isFirstPage && { start: formatCursor({ after: indexes[0], bound }) },
+  };
+}
+
+/** A page of one index that is being walked, with its counts so far. */
+interface Page {
+  readonly request: BulkRequest;
+  readonly index: string;
+  readonly bound: number;
+  matched: number;
+  changed: number;
+  readBytes: number;
+}
+
+/** Visits a page's entries. Returns the key to continue after, or undefined at the index's end. */
+function walkPage(queue: Queue, page: Page, after: string, time: number): string | undefined {
+  const { request: { state }, index, bound } = page;
+  const entries = queue.jobs.entries(index, after, pageEntries);
   for (const entry of entries) {
     const { place } = entry;
     // The rows of running jobs are reused slots, and have no position.
-    const isLaterThanBound = state !== "running" && positionOf(place) > bound;
-    // Only the delayed jobs are not in the order of their positions.
-    if (isLaterThanBound && state !== "delayed") {
-      // `waiting/` has one index for each priority, so only the rest of this one is skipped.
-      const ownIndex = place.slice(0, place.lastIndexOf("/") + 1);
-      return pageUpTo(ownIndex + endOfPrefix);
+    const isAfterBound = state !== "running" && positionOf(place) > bound;
+    if (!isAfterBound) {
+      changeJob(queue, page, entry, time);
+    } else if (state !== "delayed") {
+      // Except for delayed jobs, entries are in the order of their positions, so the rest are later
+      // too. `waiting/` has such an order for each priority, and only this one's rest is skipped.
+      return place.slice(0, place.lastIndexOf("/") + 1) + endOfPrefix;
     }
-    if (!isLaterThanBound) changeJob(queue, request, { index, entry, tally }, time);
-    if (Math.max(tally.readBytes, table.bufferedBytes) >= pageBytes) return pageUpTo(place);
+    if (Math.max(page.readBytes, queue.jobs.table.bufferedBytes) >= pageBytes) return place;
   }
-  if (entries.length === pageEntries) return pageUpTo(entries.at(-1)!.place);
-  const isLastIndex = index === indexes.at(-1);
-  return pageUpTo(isLastIndex ? undefined : index + endOfPrefix);
-}
-
-/** An entry of an index, and the counts of its page. */
-interface Visit {
-  readonly index: string;
-  readonly entry: IndexEntry;
-  readonly tally: { matched: number; changed: number; readBytes: number };
+  return entries.length === pageEntries ? entries.at(-1)!.place : undefined;
 }
 
 /** Applies an action to the job of an entry, if that is selected. */
-function changeJob(queue: Queue, request: BulkRequest, visit: Visit, time: number): void {
-  const { action, key, since = -Infinity, until = Infinity } = request;
-  const { index, entry: { id, at }, tally } = visit;
+function changeJob(queue: Queue, page: Page, { id, at }: IndexEntry, time: number): void {
+  const { index, request: { action, key, since = -Infinity, until = Infinity } } = page;
   if (at < since || at >= until) return;
   // Without a filter by key, and outside `waiting/` (see below), a count need not read the job.
   if (action === "count" && key === undefined && index !== "waiting/") {
-    tally.matched++;
+    page.matched++;
     return;
   }
   const job = queue.get(id)!;
-  tally.readBytes += bytesOf(job);
+  page.readBytes += bytesOf(job);
   // The walk through `keyed/` has visited the waiting jobs that have a key.
   const wasVisited = index === "waiting/" && job.key !== undefined;
   if (wasVisited || (key !== undefined && job.key !== key)) return;
-  tally.matched++;
+  page.matched++;
   const isChanged = actions[action](queue, job, time);
-  if (isChanged) tally.changed++;
+  if (isChanged) page.changed++;
 }
 
 /**
@@ -155,38 +159,55 @@ function indexesOf(state: JobState): string[] {
 
 /** Deletes a page of a queue's rows. The queue is paused until the last one is gone. */
 export function destroyPage(queue: Queue, time: number): DestroyPage {
-  const { table } = queue.jobs;
   const { counts } = queue.meta;
-  const isFull = () => table.bufferedBytes >= pageBytes;
-  let deleted = 0;
   queue.configure({ paused: true });
-  // A running job is cancelled now, and deleted by a later page.
+  cancelRunningJobs(queue, time); // A later page deletes them, once they have ended.
+  const deleted = deleteIdleJobs(queue, time);
+  const hasJobs = Object.values(counts).some((it) => it > 0);
+  if (hasJobs) return { deleted, isDone: false, isWaiting: deleted === 0 };
+  if (deleteOtherRows(queue) === "unfinished") return { deleted, isDone: false };
+  queue.reset();
+  return { deleted, isDone: true };
+}
+
+function isPageFull({ jobs }: Queue): boolean {
+  return jobs.table.bufferedBytes >= pageBytes;
+}
+
+function cancelRunningJobs(queue: Queue, time: number): void {
   for (const job of queue.running.byWorker.values().flatMap((it) => it.values())) {
-    if (isFull()) break;
+    if (isPageFull(queue)) break;
     const { isCancelled, isReplaced, isOvertaken } = job.attempt!;
     // A cancelled attempt may have got a replacement since, or only been overtaken by a late
     // success.
     const isFullyCancelled = isCancelled && !isReplaced && !isOvertaken;
     if (!isFullyCancelled) queue.cancel(job, time);
   }
+}
+
+/** Deletes a page of the jobs that are not running. Returns their number. */
+function deleteIdleJobs(queue: Queue, time: number): number {
+  let deleted = 0;
   for (const state of ["delayed", "waiting", ...finishedStates] as const) {
-    if (counts[state] === 0 || isFull()) continue;
+    if (queue.meta.counts[state] === 0 || isPageFull(queue)) continue;
     for (const { id } of queue.jobs.entries(`${state}/`, `${state}/`, pageEntries)) {
-      if (isFull()) break;
+      if (isPageFull(queue)) break;
       queue.delete(queue.get(id)!, time);
       deleted++;
     }
   }
-  if (Object.values(counts).some((it) => it > 0)) {
-    return { deleted, isDone: false, isWaiting: deleted === 0 };
-  }
-  // The rows under `from/` stay, or an outbox could deliver its last jobs again. So do the outcomes
-  // that watchers have not fetched.
+  return deleted;
+}
+
+/**
+ * Deletes a page of the rows that outlive jobs. Those under `from/` stay, or an outbox could
+ * deliver its last jobs again. So do the outcomes that watchers have not fetched.
+ */
+function deleteOtherRows({ jobs: { table } }: Queue): "done" | "unfinished" {
   for (const prefix of ["id/", "key/", "expiry/"]) {
     const rows = table.scan(prefix, prefix, pageEntries);
     for (const [key] of rows) table.remove(key);
-    if (rows.length === pageEntries) return { deleted, isDone: false };
+    if (rows.length === pageEntries) return "unfinished";
   }
-  queue.reset();
-  return { deleted, isDone: true };
+  return "done";
 }

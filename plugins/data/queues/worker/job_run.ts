@@ -193,33 +193,23 @@ export class JobRun {
 
   /** Never rejects. */
   async #run(): Promise<Outcome> {
-    const { definition: { name, queue }, handler } = this.#owner;
-    const { id, version, input, fields } = this.job;
+    const { definition: { queue }, handler } = this.#owner;
     let stage: Stage = "input";
     try {
-      if (version > queue.version) throw new Error(newerVersionReason(version, queue.version));
-      const stored = decode(input);
-      const { input: schema, retiredFields } = queue;
-      const lostField = lostFieldReason({ schema, retiredFields }, stored, fields);
-      if (lostField !== undefined) throw new Error(lostField);
-      const parsed = await parseValue(schema, stored);
+      const stored = this.#decodeInput();
+      const parsed = await parseValue(queue.input, stored);
       if (parsed.issues) {
         throw new Error(`the input does not match its schema: ${formatIssues(parsed.issues)}`);
       }
-      const job = {
-        kind: "job",
-        subject: name,
-        stored,
-        parsed: parsed.value,
-        retiredFields,
-      } as const;
-      logDroppedFields(this.#owner.log, job, { queue: name, id });
+      this.#logDroppedFields(stored, parsed.value);
+
       stage = "handler";
       const value = await handler(parsed.value, this.#context());
       // A handler that has seen the abort may have returned with its work half done.
       const mayBePartial = this.#hasReadSignal && !this.#isWithdrawn;
       if (this.#abortOutcome !== undefined && mayBePartial) return asUncertain(this.#abortOutcome);
       if (queue.output === undefined) return { kind: "completed" };
+
       stage = "result";
       const { issues } = await parseValue(queue.output, value);
       if (issues) throw new Error(`the result does not match its schema: ${formatIssues(issues)}`);
@@ -227,6 +217,23 @@ export class JobRun {
     } catch (error) {
       return this.#outcomeOfError(error, stage);
     }
+  }
+
+  /** @throws if the job is of a newer version, or has a field that this worker would lose. */
+  #decodeInput(): unknown {
+    const { version: ownVersion, input: schema, retiredFields } = this.#owner.definition.queue;
+    const { version, input, fields } = this.job;
+    if (version > ownVersion) throw new Error(newerVersionReason(version, ownVersion));
+    const stored = decode(input);
+    const lostField = lostFieldReason({ schema, retiredFields }, stored, fields);
+    if (lostField !== undefined) throw new Error(lostField);
+    return stored;
+  }
+
+  #logDroppedFields(stored: unknown, parsed: unknown): void {
+    const { log, definition: { name, queue: { retiredFields } } } = this.#owner;
+    const input = { kind: "job", subject: name, stored, parsed, retiredFields } as const;
+    logDroppedFields(log, input, { queue: name, id: this.job.id });
   }
 
   #outcomeOfError(error: unknown, stage: Stage): Outcome {

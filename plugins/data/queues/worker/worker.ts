@@ -64,6 +64,8 @@ const requestTimeoutMs = 10_000;
 const reportMs = 3000;
 /** How often a worker that takes no jobs checks whether it may again, in ms. */
 const recoveryCheckMs = 250;
+/** With less of the lease left, the jobs of an answer may be about to go to other workers. */
+const minLeaseToStartMs = 2 * leaseMarginMs;
 const retries = { initial: 50, cap: 1000, least: 0.5 };
 /** Hands a job back without using up an attempt. */
 const released: Outcome = { kind: "released" };
@@ -116,7 +118,7 @@ export class Worker {
   /** True if the queue must hear from the worker now, even without an outcome. */
   #hasNews = true;
   #isSendDue = false;
-  #hasReportedAborted = false;
+  #hasLoggedAborted = false;
   #draining: Promise<void> | undefined;
 
   /** Its arguments must have passed `checkWork`. */
@@ -193,44 +195,53 @@ export class Worker {
   }
 
   async #drain(limitMs: number): Promise<void> {
-    const { signal } = this.#stopped;
-    if (signal.aborted) return;
-    const waitUntil = (isDone: () => boolean, ms: number) => {
-      const done = this.#changed.until(isDone, signal).catch(() => {});
-      return raceTimeout(this.#owner.host, ms, done, () => {});
-    };
-    const haveEnded = () => this.#runs.values().every((it) => it.outcome !== undefined);
+    if (this.#stopped.signal.aborted) return;
     const reason = new MycnetError("closed", "the worker is stopping");
-    // Let the handlers that have started finish.
+    const haveEnded = () => this.#runs.values().every((it) => it.outcome !== undefined);
+    const areReported = () => this.#runs.size + this.#inFlight.size === 0 && !this.#hasNews;
+
+    this.#stopTakingJobs(reason);
+    await this.#waitUntil(haveEnded, limitMs);
+
+    this.#logAborted();
+    for (const run of this.#runs.values()) run.stop(reason, released);
+    await this.#waitUntil(haveEnded, abortGraceMs);
+
+    if (this.isKnown) await this.#waitUntil(areReported, reportMs);
+    this.#close(reason);
+  }
+
+  /** Also hands back the jobs whose handlers have not started. */
+  #stopTakingJobs(reason: MycnetError): void {
     this.#concurrency = 0;
     this.#hasNews = true;
     for (const run of this.#runs.values()) if (!run.hasStarted) run.abort(reason, released);
     this.#sendSoon();
-    await waitUntil(haveEnded, limitMs);
-    // Abort the rest, and tell the queue all outcomes.
-    this.#reportAborted();
-    for (const run of this.#runs.values()) run.stop(reason, released);
-    await waitUntil(haveEnded, abortGraceMs);
-    const isReported = () => this.#runs.size + this.#inFlight.size === 0 && !this.#hasNews;
-    if (this.isKnown) await waitUntil(isReported, reportMs);
-    if (this.#runs.size > 0 && !signal.aborted) {
-      const fields = { queue: this.#owner.definition.name, jobs: this.#runs.size };
-      this.#owner.host.log.warn(
-        "A stopping worker cannot report its jobs, so they count as lost",
-        fields,
-      );
+  }
+
+  /** Also resolves after `limitMs`, or when another drain has closed the worker. */
+  #waitUntil(isDone: () => boolean, limitMs: number): Promise<unknown> {
+    const done = this.#changed.until(isDone, this.#stopped.signal).catch(() => {});
+    return raceTimeout(this.#owner.host, limitMs, done, () => {});
+  }
+
+  #close(reason: MycnetError): void {
+    if (this.#runs.size > 0 && !this.#stopped.signal.aborted) {
+      const message = "A stopping worker cannot report its jobs, so they count as lost";
+      this.#owner.host.log.warn(message, { queue: this.queue, jobs: this.#runs.size });
     }
     this.#stopped.abort();
     this.#lease[Symbol.dispose]();
     this.#starts.workers.delete(this);
     this.#suspects[Symbol.dispose]();
-    for (const run of this.#runs.values()) run.stop(reason, released, 0);
+    const noGraceMs = 0;
+    for (const run of this.#runs.values()) run.stop(reason, released, noGraceMs);
   }
 
   /** Logs the jobs that a drain aborts. It does so once, although several drains may overlap. */
-  #reportAborted(): void {
-    if (this.#hasReportedAborted) return;
-    this.#hasReportedAborted = true;
+  #logAborted(): void {
+    if (this.#hasLoggedAborted) return;
+    this.#hasLoggedAborted = true;
     const running = [...this.#runs.values()].filter((it) => it.outcome === undefined);
     reportAborted(this.#owner.host, [{ ...this.runningWork, count: running.length }]);
   }
@@ -372,47 +383,50 @@ export class Worker {
   /**
    * Applies an answer: drops what the queue has confirmed, aborts attempts, and starts new jobs.
    */
-  #receive(
-    request: SyncRequest,
-    { jobs, cancelled, revoked, aborted, heldMs, nextSuspect }: SyncResponse,
-    sentMs: number,
-  ): void {
-    const runs = this.#runs;
-    for (const [token, outcome] of request.outcomes) {
-      const run = runs.get(token);
-      // The run stays if it has a newer outcome than the one that was sent, such as a late success.
-      if (run?.outcome === outcome) runs.delete(token);
-    }
+  #receive(request: SyncRequest, response: SyncResponse, sentMs: number): void {
+    const { jobs, cancelled, revoked, aborted, heldMs, nextSuspect } = response;
+    this.#dropConfirmedOutcomes(request);
     this.#suspects.confirmed(request);
     if (request.number === this.#lastRequest) this.#suspects.next = nextSuspect;
-    for (const [token, sent] of request.progress) {
-      const run = runs.get(token);
-      // Likewise, progress that was set since the request must still be sent.
-      if (run?.progress === sent) run.progress = undefined;
-    }
+    this.#dropConfirmedProgress(request);
     this.#abortRuns(cancelled, revoked, new Map(aborted));
-    // The primary counts silence from its answer, which it gave no earlier than this. With a
-    // request sent at 0 and held for 400 ms, it waits until 4900 by default, and the lease ends at
-    // 4400.
+    // The primary counts silence from its answer, which it gave no earlier than this.
     const answeredMs = sentMs + heldMs;
     const leaseEndMs = answeredMs + request.worker.silenceMs - leaseMarginMs;
-    // The jobs of an answer that was slow to arrive may be about to go to other workers.
-    const isLate = leaseEndMs - this.#owner.host.now() < 2 * leaseMarginMs;
-    if (isLate && jobs.length > 0) {
-      const { log, definition: { name } } = this.#owner;
-      const remedy = "If this repeats, raise silenceTimeout in node.work.";
-      log.say("warn", "Jobs arrived too late to start, and are handed back", {
-        queue: name,
-        remedy,
-      }, name);
-    }
-    const isWanted = !isLate && this.#concurrency > 0 && this.#checkTakesJobs();
-    const accepted = isWanted ? jobs.flatMap((it) => this.#accept(it, request) ?? []) : [];
-    for (const run of accepted) runs.set(run.job.token, run);
-    // The next request hands the others back.
-    if (isLate || accepted.length < jobs.length) this.#hasNews = true;
+    const accepted = this.#acceptJobs(jobs, request, leaseEndMs);
     this.#lease.renew(leaseEndMs);
     this.#starts.add(accepted);
+  }
+
+  /** A run stays if it has a newer outcome than the one that was sent, such as a late success. */
+  #dropConfirmedOutcomes({ outcomes }: SyncRequest): void {
+    for (const [token, sent] of outcomes) {
+      if (this.#runs.get(token)?.outcome === sent) this.#runs.delete(token);
+    }
+  }
+
+  /** Progress that was set since the request must still be sent. */
+  #dropConfirmedProgress({ progress }: SyncRequest): void {
+    for (const [token, sent] of progress) {
+      const run = this.#runs.get(token);
+      if (run?.progress === sent) run.progress = undefined;
+    }
+  }
+
+  /** Returns the runs of the jobs that the worker takes. The next request hands the others back. */
+  #acceptJobs(jobs: readonly Assignment[], request: SyncRequest, leaseEndMs: number): JobRun[] {
+    const { host, log, definition: { name } } = this.#owner;
+    const isLate = leaseEndMs - host.now() < minLeaseToStartMs;
+    if (isLate && jobs.length > 0) {
+      const remedy = "If this repeats, raise silenceTimeout in node.work.";
+      const fields = { queue: name, remedy };
+      log.say("warn", "Jobs arrived too late to start, and are handed back", fields, name);
+    }
+    const isWanted = !isLate && this.#concurrency > 0 && this.#checkTakesJobs();
+    const accepted = isWanted ? jobs.flatMap((it) => this.#createRun(it, request) ?? []) : [];
+    for (const run of accepted) this.#runs.set(run.job.token, run);
+    if (isLate || accepted.length < jobs.length) this.#hasNews = true;
+    return accepted;
   }
 
   #abortRuns(
@@ -448,7 +462,7 @@ export class Worker {
    * Creates the run of a job. Returns undefined for a suspect whose slot is taken already, which
    * happens if two primaries have accepted the same offer.
    */
-  #accept(job: Assignment, request: SyncRequest): JobRun | undefined {
+  #createRun(job: Assignment, request: SyncRequest): JobRun | undefined {
     const { token, isSuspect } = job;
     if (!isSuspect) return new JobRun(this.#owner, job);
     const slot = this.#suspects.assign(token, request);
