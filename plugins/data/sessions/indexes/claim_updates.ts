@@ -11,10 +11,31 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import type { LiveRow } from "../../shards/rows/row_order.ts";
 import type { ShardIndex } from "./catalog.ts";
-import type { Holding, IndexHosts } from "./requests.ts";
+import type { Claimant, Holding, IndexHosts } from "./requests.ts";
 import { termRow, writeOf } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
 import type { UniqueTerms } from "./unique_terms.ts";
+
+/** How the sessions of this shard use a term. */
+type LocalUse =
+  /** No session has the term, so its claim is released. */
+  | { readonly kind: "unused" }
+  /** No session has it, but a running call or transaction may still store it. */
+  | { readonly kind: "pending" }
+  /** During a deploy, only the older code sees it in a session. That needs a claim too. */
+  | { readonly kind: "olderCodeOnly" }
+  /** A session has it. `bySecondSession` is `taken` if another one has it too, `busy` if unsure. */
+  | { readonly kind: "held"; readonly bySecondSession: Holding };
+
+/** A term as it was before the other shards were asked. */
+interface TermSnapshot {
+  readonly term: string;
+  readonly use: LocalUse;
+  /** The value of its `todo` row, if it had one. Each change of the term writes another value. */
+  readonly todo: Uint8Array | undefined;
+}
+
+type Verdict = "duplicate" | "noDuplicate" | "undecided";
 
 /** Returns the term of a `todo` or `duplicate` row. */
 export function termInRow({ value }: LiveRow): string {
@@ -33,12 +54,14 @@ export async function claimFound(
   index: ShardIndex,
   found: readonly string[],
 ): Promise<Row[]> {
-  const copies = Map.groupBy(found, (it) => it);
-  const terms = [...copies.keys()];
-  const claimants = await unique.register(hosts, index.spec, terms, false);
+  const occurrences = Map.groupBy(found, (it) => it);
+  const terms = [...occurrences.keys()];
+  // A search for duplicates can do with an incomplete list of claimants.
+  const needsAllClaimants = false;
+  const claimants = await unique.register(hosts, index.spec, terms, needsAllClaimants);
   const rows: Row[] = [];
   for (const [at, term] of terms.entries()) {
-    if (claimants[at].length > 0 || copies.get(term)!.length > 1) {
+    if (claimants[at].length > 0 || occurrences.get(term)!.length > 1) {
       indexes.addTodo(index, term, rows);
     }
   }
@@ -56,51 +79,96 @@ export async function updateClaims(
   index: ShardIndex,
   rows: readonly LiveRow[],
 ): Promise<boolean> {
-  const { term: primaryTerm } = indexes;
-  const claimant = { shard: primaryTerm.primary.shard, isPassive: true };
-  const terms = rows.map(termInRow);
-  const todos = terms.map((it) => primaryTerm.peek(termRow(index, "todo", it)));
-  const used = terms.filter((it) => unique.isHeld(index, it));
-  const unused = terms.filter((it) => !used.includes(it) && !unique.isPending(index, it));
-  // For each used term, whether a second session of this shard has it.
-  const here = used.map((term) => {
-    const [holder] = unique.holdersOf(index, term, claimant);
-    return holder === undefined ? undefined : unique.holding(index, term, claimant, holder);
-  });
-  const stamp = unique.stamp();
-  // Wait for the commit: a term must not be released for a change that may still be lost.
-  await primaryTerm.answer(null);
-  const [elsewhere] = await Promise.all([
-    unique.claim(hosts, index.spec, used, claimant),
-    unique.release(hosts, index.spec, unused, stamp),
+  const { term: shardRows } = indexes;
+  // A passive claimant only looks for duplicates, and gives way to every call.
+  const claimant = { shard: shardRows.primary.shard, isPassive: true };
+  const snapshots = rows.map(termInRow).map((term): TermSnapshot => ({
+    term,
+    todo: shardRows.peek(termRow(index, "todo", term)),
+    use: localUseOf(unique, index, term, claimant),
+  }));
+  const toClaim = termsWithUse(snapshots, ["held", "olderCodeOnly"]);
+  const toRelease = termsWithUse(snapshots, ["unused"]);
+  // Taken before the wait, so that the release cannot undo a claim that a call makes meanwhile.
+  const releaseStamp = unique.stamp();
+
+  // A term must not be released for a change that may still be lost.
+  await untilCommitted(indexes);
+  const [answers] = await Promise.all([
+    unique.claim(hosts, index.spec, toClaim, claimant),
+    unique.release(hosts, index.spec, toRelease, releaseStamp),
   ]);
-  // What this shard and the others say of each term. A term that is missing here is undecided.
-  const outcomes = new Map<string, readonly Holding[]>(unused.map((it) => [it, []]));
-  // A term that only older code sees has no holder. It is claimed, but is no duplicate.
-  used.forEach((term, at) => outcomes.set(term, here[at] ? [here[at], elsewhere[at]] : []));
+  const byOtherShards = new Map(toClaim.map((term, at) => [term, answers[at]]));
+
   const writes: Row[] = [];
-  let isSettled = true;
-  for (const [at, term] of terms.entries()) {
-    const outcome = outcomes.get(term) ?? ["busy"];
-    const todoRow = termRow(index, "todo", term);
-    const isDuplicate = outcome.includes("taken");
-    const hasChanged = !isSame(primaryTerm.peek(todoRow), todos[at]);
-    if (hasChanged || (outcome.includes("busy") && !isDuplicate)) {
-      isSettled = false;
-      continue;
-    }
-    const duplicateRow = termRow(index, "duplicate", term);
-    if (todos[at] !== undefined) writes.push(writeOf(todoRow, undefined));
-    const wasDuplicate = primaryTerm.peek(duplicateRow) !== undefined;
-    if (isDuplicate === wasDuplicate) continue;
-    writes.push(writeOf(duplicateRow, isDuplicate ? encode([term]) : undefined));
+  let areAllDecided = true;
+  for (const snapshot of snapshots) {
+    const verdict = hasChangedSince(indexes, index, snapshot)
+      ? "undecided"
+      : verdictOf(snapshot.use, byOtherShards.get(snapshot.term));
+    if (verdict === "undecided") areAllDecided = false;
+    else writes.push(...writesOfVerdict(indexes, index, snapshot, verdict));
   }
-  const isMaintained = indexes.isWritable &&
-    indexes.catalog.active.some((it) => it.id === index.id);
-  if (isMaintained) primaryTerm.write(writes);
-  return isSettled;
+  // The index may have been dropped during the waits.
+  if (indexes.isWritable && indexes.catalog.active.some((it) => it.id === index.id)) {
+    shardRows.write(writes);
+  }
+  return areAllDecided;
 }
 
-function isSame(a: Uint8Array | undefined, b: Uint8Array | undefined): boolean {
-  return a === undefined || b === undefined ? a === b : sameBytes(a, b);
+function localUseOf(
+  unique: UniqueTerms,
+  index: ShardIndex,
+  term: string,
+  claimant: Claimant,
+): LocalUse {
+  if (!unique.isHeld(index, term)) {
+    return { kind: unique.isPending(index, term) ? "pending" : "unused" };
+  }
+  // `isHeld` considers every version of the code, but `holdersOf` here only the newest.
+  const [firstSession] = unique.holdersOf(index, term, claimant);
+  if (firstSession === undefined) return { kind: "olderCodeOnly" };
+  return { kind: "held", bySecondSession: unique.holding(index, term, claimant, firstSession) };
+}
+
+function termsWithUse(snapshots: TermSnapshot[], kinds: LocalUse["kind"][]): string[] {
+  return snapshots.filter((it) => kinds.includes(it.use.kind)).map((it) => it.term);
+}
+
+/** Waits until all that the shard has written so far is committed, as any answer does. */
+function untilCommitted({ term: shardRows }: ShardIndexes) {
+  return shardRows.answer(null);
+}
+
+function hasChangedSince(
+  { term: shardRows }: ShardIndexes,
+  index: ShardIndex,
+  { term, todo: before }: TermSnapshot,
+): boolean {
+  const now = shardRows.peek(termRow(index, "todo", term));
+  return now === undefined || before === undefined ? now !== before : !sameBytes(now, before);
+}
+
+/** @param byOtherShards their answer, if the term was claimed. */
+function verdictOf(use: LocalUse, byOtherShards: Holding | undefined): Verdict {
+  if (use.kind === "pending") return "undecided";
+  if (use.kind !== "held") return "noDuplicate";
+  if (use.bySecondSession === "taken" || byOtherShards === "taken") return "duplicate";
+  if (use.bySecondSession === "busy" || byOtherShards === "busy") return "undecided";
+  return "noDuplicate";
+}
+
+/** Returns the writes that delete a term's `todo` row, and add or delete its `duplicate` row. */
+function writesOfVerdict(
+  { term: shardRows }: ShardIndexes,
+  index: ShardIndex,
+  { term, todo }: TermSnapshot,
+  verdict: Exclude<Verdict, "undecided">,
+): Row[] {
+  const writes = todo === undefined ? [] : [writeOf(termRow(index, "todo", term), undefined)];
+  const duplicateRow = termRow(index, "duplicate", term);
+  const isMarked = shardRows.peek(duplicateRow) !== undefined;
+  if (verdict === "duplicate" && !isMarked) writes.push(writeOf(duplicateRow, encode([term])));
+  if (verdict === "noDuplicate" && isMarked) writes.push(writeOf(duplicateRow, undefined));
+  return writes;
 }

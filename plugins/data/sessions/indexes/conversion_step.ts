@@ -26,6 +26,17 @@ const maxReasonLength = 500;
 const randomValues = "migrate gives other indexed values each time, so no query could find them. " +
   "Derive them from the state, or store them with `mycnet sessions migrate`";
 
+/** A session as it is when the result of its conversion arrives. */
+interface Session {
+  readonly key: string;
+  /** The entries of its stored state. */
+  readonly stored: Entries;
+  /** False if its state has changed during the conversion. */
+  readonly isResultCurrent: boolean;
+  readonly hasChangedMark: boolean;
+  readonly hasFailedMark: boolean;
+}
+
 /** One batch of results. It is used within one turn of the event loop. */
 export class ConversionStep {
   /** True if a session has got other entries than its last conversion gave for the same state. */
@@ -49,7 +60,7 @@ export class ConversionStep {
   /**
    * Appends the rows for the conversion of one session. There are three cases:
    * - The conversion has failed: the session gets a `failed` mark with the reason.
-   * - It has filled in a computed default: the state is stored with that, if its key is free.
+   * - It has filled in a computed default: the state is stored with that, unless it is locked.
    * - Otherwise the session gets its entries in the projection.
    * @param given the state that was converted.
    * @param result the converted state, or as a string, why there is none.
@@ -60,37 +71,57 @@ export class ConversionStep {
     const value = term.peek(recordRow(key));
     const stored = entriesOfRow(this.#index, value);
     if (!needsConversion(this.#projection, stored)) return;
-    const changed = this.#markOf("changed", key);
-    const failed = this.#markOf("failed", key);
-    const isMarked = term.peek(changed) !== undefined;
-    const hasFailed = term.peek(failed) !== undefined;
-    // The session may have changed during the conversion. If its mark is gone, a later conversion
-    // has been recorded already. If not, this result serves until the mark has it converted again.
-    const isCurrent = isSameState(viewRecord(value!), given);
-    if (!isCurrent && !isMarked) return;
-    const rows: Row[] = isMarked && isCurrent ? [writeOf(changed, undefined)] : [];
+    const session: Session = {
+      key,
+      stored,
+      hasChangedMark: term.peek(this.#markOf("changed", key)) !== undefined,
+      hasFailedMark: term.peek(this.#markOf("failed", key)) !== undefined,
+      isResultCurrent: isSameState(viewRecord(value!), given),
+    };
+    // A change during the conversion leaves a mark. If that is gone, a later conversion has been
+    // recorded already. Otherwise the stale result serves until the session is converted again.
+    if (!session.isResultCurrent && !session.hasChangedMark) return;
     const time = type.host.wallTime();
 
     const entries = this.#entriesOf(result);
-    if (typeof entries === "string") {
-      rows.push(writeOf(failed, encode(entries.slice(0, maxReasonLength).toWellFormed())));
-      return term.append({ time, rows });
-    }
-    const hasRandomDefault = typeof result === "object" && result.isComputed;
-    if (hasRandomDefault && isCurrent && !term.locks.isHeld(key)) {
+    if (typeof entries === "string") return this.#appendFailure(session, entries, time);
+    const hasComputedDefault = typeof result === "object" && result.isComputed;
+    if (hasComputedDefault && session.isResultCurrent && !term.locks.isHeld(key)) {
       // A default that differs each time can be found only if it is stored. Older code keeps the
       // field.
       const record = { ...decodeRecord(value!), state: result.state };
       return term.append({ time, rows: [type.write(key, record)] });
     }
-    if (hasFailed) rows.push(writeOf(failed, undefined));
-    if (isCurrent && this.#contradictsDeclaration(stored, entries)) this.counterexample ??= key;
-    const change = this.#changeTo(key, stored, entries);
-    // Without a mark, the entries already belong to this state, so only `migrate` can differ.
-    const wasConvertedBefore = !isMarked && !hasFailed;
-    if (wasConvertedBefore && change !== undefined) this.hasOtherResult = true;
-    rows.push(...change?.rows ?? []);
-    if (rows.length > 0) term.append({ time, rows, onCommit: change?.onCommit });
+    this.#appendEntries(session, entries, time);
+  }
+
+  #appendFailure(session: Session, reason: string, time: number): void {
+    const rows = this.#clearingOfChangedMark(session);
+    const mark = this.#markOf("failed", session.key);
+    rows.push(writeOf(mark, encode(reason.slice(0, maxReasonLength).toWellFormed())));
+    this.#indexes.term.append({ time, rows });
+  }
+
+  #appendEntries(session: Session, converted: Entries, time: number): void {
+    const { key, stored, isResultCurrent, hasChangedMark, hasFailedMark } = session;
+    const rows = this.#clearingOfChangedMark(session);
+    if (hasFailedMark) rows.push(writeOf(this.#markOf("failed", key), undefined));
+    if (isResultCurrent && this.#contradictsDeclaration(stored, converted)) {
+      this.counterexample ??= key;
+    }
+    const change = this.#changeTo(key, stored, converted);
+    if (change !== undefined) {
+      // Without a mark, the entries already belong to this state, so only `migrate` can differ.
+      if (!hasChangedMark && !hasFailedMark) this.hasOtherResult = true;
+      rows.push(...change.rows);
+    }
+    if (rows.length > 0) this.#indexes.term.append({ time, rows, onCommit: change?.onCommit });
+  }
+
+  /** After a stale result the mark stays, so that the session is converted again. */
+  #clearingOfChangedMark({ key, hasChangedMark, isResultCurrent }: Session): Row[] {
+    if (!hasChangedMark || !isResultCurrent) return [];
+    return [writeOf(this.#markOf("changed", key), undefined)];
   }
 
   #markOf(kind: ProjectionMark, key: string): string {

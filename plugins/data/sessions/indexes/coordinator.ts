@@ -49,22 +49,15 @@ export async function coordinate(
   hosts: IndexHosts,
   declared: readonly IndexSpec[],
 ): Promise<boolean> {
-  const found = await readIndexes(hosts, "status");
-  const toInstall = declared.filter(({ signature }) =>
-    !found.some(([it]) => it.spec.signature === signature)
-  );
+  const installed = await readIndexes(hosts, "status");
+  const signatures = installed.map(([part]) => part.spec.signature);
+  const toInstall = declared.filter((it) => !signatures.includes(it.signature));
   let areRoundsDone = true;
-  for (const parts of found) {
-    const { signature } = parts[0].spec;
-    const own = declared.filter((it) => it.signature === signature);
-    const spec = [...parts.map((it) => it.spec), ...own].reduce(mergeSpecs);
-    const isDropping = parts.some((it) => it.isDropping);
-    // `mergeSpecs` returns its first argument if the second adds nothing to it.
-    const isEverywhere = parts.length === hosts.all.length &&
-      parts.every((it) => mergeSpecs(it.spec, spec) === it.spec);
-    if (isDropping && own.length === 0) await dropIndex(hosts, signature);
-    else if (isDropping || !isEverywhere) toInstall.push(spec);
-    else if (spec.unique) {
+  for (const parts of installed) {
+    const { step, spec } = nextStepOf(parts, declared, hosts.all.length);
+    if (step === "finishDrop") await dropIndex(hosts, spec.signature);
+    else if (step === "install") toInstall.push(spec);
+    else if (step === "completeClaims") {
       await spreadVersion(hosts, parts);
       const hasAllClaims = await advanceRound(hosts, parts);
       if (!hasAllClaims) areRoundsDone = false;
@@ -73,6 +66,23 @@ export async function coordinate(
   if (toInstall.length === 0) return areRoundsDone;
   await hosts.askHosts(hosts.all, "install", () => ({ specs: toInstall }));
   return false;
+}
+
+/** Returns what an index needs next, and the spec that covers all its parts and declarations. */
+function nextStepOf(
+  parts: readonly ShardIndexStatus[],
+  declared: readonly IndexSpec[],
+  shardCount: number,
+): { step: "finishDrop" | "install" | "completeClaims" | "none"; spec: IndexSpec } {
+  const declaredHere = declared.filter((it) => it.signature === parts[0].spec.signature);
+  const spec = [...parts.map((it) => it.spec), ...declaredHere].reduce(mergeSpecs);
+  if (parts.some((it) => it.isDropping)) {
+    return { step: declaredHere.length === 0 ? "finishDrop" : "install", spec };
+  }
+  // `mergeSpecs` returns its first argument if the second adds nothing to it.
+  const hasOutdatedPart = parts.some((it) => mergeSpecs(it.spec, spec) !== it.spec);
+  if (parts.length !== shardCount || hasOutdatedPart) return { step: "install", spec };
+  return { step: spec.unique ? "completeClaims" : "none", spec };
 }
 
 /** Tells all shards the highest state version. Code of that version may not declare the index. */

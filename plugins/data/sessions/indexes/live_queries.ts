@@ -84,7 +84,8 @@ interface LiveQuery {
   readonly name: string;
   readonly input: PageInput;
   readonly changed: Condition;
-  readonly ended: AbortController;
+  /** Aborts when its last reader has left. */
+  readonly abandoned: AbortController;
   /** Undefined until its first read. */
   source: Source | undefined;
   /** Rises whenever the page may have changed. */
@@ -180,7 +181,7 @@ export class LiveQueries {
       name,
       input,
       changed: new Condition(),
-      ended: new AbortController(),
+      abandoned: new AbortController(),
       source: undefined,
       version: 0,
       reads: 0,
@@ -202,7 +203,7 @@ export class LiveQueries {
     this.#readers--;
     query.readers--;
     if (query.readers > 0) return;
-    query.ended.abort();
+    query.abandoned.abort();
     this.#byName.delete(query.name);
     this.#byId.delete(query.id);
     for (const feed of this.#feeds.values()) {
@@ -226,11 +227,10 @@ export class LiveQueries {
         query.reading = undefined
       );
       await orAborted(query.reading, signal);
-      query.ended.signal.throwIfAborted();
-      if (statedReason(query.problem) === "newer_state") throw query.problem;
-      if (query.problem !== undefined && !isRetried(query.problem)) {
-        throw query.problem;
-      }
+      query.abandoned.signal.throwIfAborted();
+      const { problem } = query;
+      if (problem === undefined) continue;
+      if (statedReason(problem) === "newer_state" || !isRetried(problem)) throw problem;
     }
     return query.page;
   }
@@ -247,7 +247,9 @@ export class LiveQueries {
       () => new Semaphore(concurrentReads),
     );
     using _turn = await turns.acquire();
-    if (query.failures > 0) await backOff(host, retries, query.failures - 1, query.ended.signal);
+    if (query.failures > 0) {
+      await backOff(host, retries, query.failures - 1, query.abandoned.signal);
+    }
     try {
       await this.#read(query);
       query.problem = undefined;
@@ -259,26 +261,24 @@ export class LiveQueries {
   }
 
   async #read(query: LiveQuery): Promise<void> {
-    const hosts = await this.#dependencies.open({ signal: query.ended.signal, isOnce: true });
-    query.ended.signal.throwIfAborted();
+    const hosts = await this.#dependencies.open({ signal: query.abandoned.signal, isOnce: true });
+    query.abandoned.signal.throwIfAborted();
     this.#placement ??= this.#followPlacement(hosts);
     const { id, version, input: { partition } } = query;
     query.source = partition !== undefined && hosts.isPartitioned
       ? hosts.shardOf(partition)
       : "all";
     query.reads++;
-    const read = query.reads;
+    const readNumber = query.reads;
     const feeds = new Map<readonly number[], Feed>();
-    const answers = await hosts.askHosts(
-      hosts.shardsOf(partition),
-      "page",
-      (shards, node) => {
-        const feed = this.#feedOf(node, shards);
-        feeds.set(shards, feed);
-        return { ...query.input, watch: addWatch(feed, id, read) };
-      },
-    );
-    for (const { shards, result } of answers) this.#confirm(feeds.get(shards)!, result.instance!);
+    const answers = await hosts.askHosts(hosts.shardsOf(partition), "page", (shards, node) => {
+      const feed = this.#feedOf(node, shards);
+      feeds.set(shards, feed);
+      return { ...query.input, watch: addWatch(feed, id, readNumber) };
+    });
+    for (const { shards, result } of answers) {
+      this.#noteInstance(feeds.get(shards)!, result.instance!);
+    }
     const first = mergePages(answers.map((it) => it.result), query.input);
     const stored = await fillPage(hosts, query.input, first);
     const sessions = await inVersion(hosts, query.input.stateVersion, stored.sessions);
@@ -352,14 +352,14 @@ export class LiveQueries {
     if (current.length === 0) return;
     const feeds = new Map<readonly number[], Feed>();
     const answers = await hosts.askHosts(moved, "resume", (shards, node) => {
-      const open = current.filter((it) => it.readers > 0);
-      if (open.length === 0) throw new MycnetError("cancelled", "the live queries have ended");
+      const stillRead = current.filter((it) => it.readers > 0);
+      if (stillRead.length === 0) throw new MycnetError("cancelled", "the live queries have ended");
       const feed = this.#feedOf(node, shards);
       feeds.set(shards, feed);
-      return { watches: open.map((it) => resumedWatch(it, feed, hosts, shards)) };
+      return { watches: stillRead.map((it) => resumedWatch(it, feed, hosts, shards)) };
     });
     for (const { shards, result } of answers) {
-      this.#confirm(feeds.get(shards)!, result.instance);
+      this.#noteInstance(feeds.get(shards)!, result.instance);
       this.#markChanged(result.changed);
     }
   }
@@ -391,7 +391,7 @@ export class LiveQueries {
    * Starts to poll a feed once its host has created it. Another instance means that notices were
    * lost.
    */
-  #confirm(feed: Feed, instance: string): void {
+  #noteInstance(feed: Feed, instance: string): void {
     if (feed.instance === instance || feed.closed.signal.aborted) return;
     if (feed.instance !== undefined) return this.#close(feed);
     feed.instance = instance;

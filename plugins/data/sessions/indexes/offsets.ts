@@ -45,6 +45,9 @@ const minSampledOffset = 500;
 /** The entries that a round has found: each position, with the number of its queried value. */
 type FoundEntries = SortedPrefix<number>;
 
+/** How a request assumes the wanted entries to be spread over the shards. */
+type Spread = "even" | "unknown";
+
 /** Returns the page that follows the first `offset` sessions of a query. */
 export async function queryPageAt(
   hosts: IndexHosts,
@@ -61,8 +64,7 @@ class OffsetQuery {
   readonly #hosts: IndexHosts;
   readonly #input: PageInput;
   readonly #shards: readonly number[];
-  /** The number of entries that are still to be skipped. */
-  #offset: number;
+  #leftToSkip: number;
   /** The furthest position that was skipped. The page starts after it. */
   #skippedTo: string | undefined;
   /** For each shard, its last sample that was skipped. */
@@ -75,16 +77,16 @@ class OffsetQuery {
     this.#hosts = hosts;
     this.#input = input;
     this.#shards = hosts.shardsOf(input.partition);
-    this.#offset = offset;
+    this.#leftToSkip = offset;
   }
 
   async read(): Promise<MergedPage> {
     const { counted, range } = this.#input;
     // A total locates the page from the end only if it counts the very range that is read.
-    const countsFirst = this.#offset >= minSampledOffset && counted === range;
+    const countsFirst = this.#leftToSkip >= minSampledOffset && counted === range;
     const total = countsFirst ? await queryCount(this.#hosts, this.#input) : undefined;
     this.#total = total;
-    const isNearEnd = total !== undefined && 2 * this.#offset > total;
+    const isNearEnd = total !== undefined && 2 * this.#leftToSkip > total;
     const fromEnd = isNearEnd ? await this.#findFromEnd(total) : undefined;
     const found = fromEnd ?? await this.#findFromStart();
     const page = await this.#fetch(found) ?? await this.#readAgain();
@@ -92,7 +94,7 @@ class OffsetQuery {
   }
 
   async #findFromStart(): Promise<FoundEntries> {
-    if (this.#offset >= minSampledOffset) {
+    if (this.#leftToSkip >= minSampledOffset) {
       const outcome = await this.#skipSamples();
       if (outcome === "pastLastEntry") return { items: [], hasMore: false };
     }
@@ -104,9 +106,9 @@ class OffsetQuery {
    */
   async #findFromEnd(total: number): Promise<FoundEntries | undefined> {
     const { limit, isBackward } = this.#input;
-    const length = Math.min(limit, total - this.#offset);
+    const length = Math.min(limit, total - this.#leftToSkip);
     if (length <= 0) return { items: [], hasMore: false };
-    const following = total - this.#offset - length;
+    const following = total - this.#leftToSkip - length;
     // The extra entry is the one before the page.
     const input = {
       ...this.#input,
@@ -123,14 +125,14 @@ class OffsetQuery {
   }
 
   /** The input of the next round. It asks for the total only while that is unknown. */
-  get #round(): PageInput {
+  get #nextInput(): PageInput {
     const counted = this.#total === undefined ? this.#input.counted : undefined;
     return { ...this.#input, counted, confirmed: this.#confirmed };
   }
 
   /** Round 1: skips most of the offset. */
   async #skipSamples(): Promise<"mayHaveEntries" | "pastLastEntry"> {
-    const offset = this.#offset;
+    const offset = this.#leftToSkip;
     const shardCount = this.#shards.length;
     const { stride, limit } = planSamples(offset, shardCount);
     if (limit <= 0) return "mayHaveEntries";
@@ -145,7 +147,7 @@ class OffsetQuery {
     }
     for (const [position, shard] of skipped.items) this.#starts.set(shard, position);
     this.#skippedTo = lastPosition(skipped.items);
-    this.#offset -= skipped.items.length * stride;
+    this.#leftToSkip -= skipped.items.length * stride;
     // A shard tells its count only if its samples have reached its last entry.
     const entryCount = samples.reduce((sum, { count = Infinity }) => sum + count, 0);
     return entryCount > offset ? "mayHaveEntries" : "pastLastEntry";
@@ -153,7 +155,7 @@ class OffsetQuery {
 
   /** Asks each shard for enough samples to cover so many `entries`. */
   async #askSamples(stride: number, entries: number): Promise<ShardSamples[]> {
-    const input = { ...this.#round, stride, limit: Math.ceil(entries / stride) };
+    const input = { ...this.#nextInput, stride, limit: Math.ceil(entries / stride) };
     const answers = await this.#hosts.readHosts(this.#shards, "samples", () => input);
     this.#total ??= totalOf(answers);
     this.#confirmed = answers.flatMap((it) => it.result.confirmed);
@@ -166,23 +168,31 @@ class OffsetQuery {
     // By key, since a session may move in the order between two rounds.
     const found = new Map<string, FoundEntries["items"][number]>();
     let range = rangeFromTuple(this.#input.range);
-    for (let isFirst = true;; isFirst = false) {
-      const wanted = this.#offset + limit - found.size;
-      const { items, hasMore } = await this.#askPositions(rangeToTuple(range), wanted, isFirst);
+    // The first request bets on an even spread over the shards. If that falls short, any one host
+    // may have all the rest.
+    let spread: Spread = "even";
+    while (true) {
+      const wanted = this.#leftToSkip + limit - found.size;
+      const { items, hasMore } = await this.#askPositions(rangeToTuple(range), wanted, spread);
       for (const item of items) {
         const [position] = item;
-        const isNew = this.#isBeyondSkipped(position);
-        if (this.#offset > 0) {
-          this.#offset--;
-          if (isNew) this.#skippedTo = position;
-        } else if (isNew) {
+        if (this.#leftToSkip > 0) {
+          this.#skip(position);
+        } else if (this.#isBeyondSkipped(position)) {
+          // Deleting first puts a session that has moved at its later position.
           found.delete(sessionIn(position));
           found.set(sessionIn(position), item);
         }
       }
       if (!hasMore || found.size === limit) return { items: [...found.values()], hasMore };
       range = restOfRange(range, lastPosition(items)!, isBackward);
+      spread = "unknown";
     }
+  }
+
+  #skip(position: string): void {
+    this.#leftToSkip--;
+    if (this.#isBeyondSkipped(position)) this.#skippedTo = position;
   }
 
   /**
@@ -195,15 +205,15 @@ class OffsetQuery {
     return isBelow(this.#skippedTo, position);
   }
 
-  /** @param isEven true to assume that the entries are spread evenly over the shards. */
   async #askPositions(
     range: PageInput["range"],
     wanted: number,
-    isEven: boolean,
+    spread: Spread,
   ): Promise<FoundEntries> {
-    const round = this.#round;
+    const round = this.#nextInput;
     const answers = await this.#hosts.readHosts(this.#shards, "positions", (own) => {
-      const share = isEven ? likelyShare(wanted, own.length / this.#shards.length) : wanted;
+      const fraction = own.length / this.#shards.length;
+      const share = spread === "even" ? likelyShare(wanted, fraction) : wanted;
       const starts = [...this.#starts].filter(([shard]) => own.includes(shard));
       return { ...round, range, starts, limit: Math.min(share, indexLimits.pageItems) };
     });
@@ -219,7 +229,7 @@ class OffsetQuery {
     const entries = items.map(([position, term]) =>
       [this.#hosts.shardOf(sessionIn(position)), position, terms[term]] as const
     );
-    const round = { ...this.#round, terms: undefined };
+    const round = { ...this.#nextInput, terms: undefined };
     const answers = await this.#hosts.readHosts(
       [...new Set(entries.map(([shard]) => shard))],
       "fetchEntries",
@@ -237,7 +247,7 @@ class OffsetQuery {
     const range = rangeFromTuple(this.#input.range);
     const start = this.#skippedTo;
     const rest = start === undefined ? range : restOfRange(range, start, isBackward);
-    return queryPage(this.#hosts, { ...this.#round, range: rangeToTuple(rest) }, false);
+    return queryPage(this.#hosts, { ...this.#nextInput, range: rangeToTuple(rest) }, false);
   }
 }
 

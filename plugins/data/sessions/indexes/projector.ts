@@ -55,7 +55,7 @@ const abandonMs = 60_000;
 /**
  * A session that `migrate` has failed for is tried again, since that may depend on other systems.
  */
-const retries = { initial: 2000, cap: 300_000, least: 0.5 };
+const retryBackoff = { initial: 2000, cap: 300_000, least: 0.5 };
 /** The sessions of one retry. If many fail, the code is wrong. */
 const retryLimits: StepLimits = { ...stepLimits, rows: 32 };
 
@@ -80,13 +80,13 @@ class Progress {
   /** Changed sessions are converted by one caller at a time, so no result replaces a later one. */
   readonly turn = new Semaphore(1);
   /** The conversion that waits for its turn. Later callers share it. */
-  next: Promise<void> | undefined;
+  queued: Promise<void> | undefined;
   /** When another host has last converted states for it. */
   answeredMs = -Infinity;
   /** Since when no host with its code has been found. */
   missingSinceMs: number | undefined;
   /** The number of backoffs of failed sessions so far. */
-  retries = 0;
+  backoffs = 0;
   /** When the next retry of failed sessions is due. */
   retryAtMs: number | undefined;
   /** The mark of the failed session after which the next retry continues. */
@@ -143,8 +143,8 @@ export class Projector {
       return undefined;
     }
     const progress = this.#progressOf(target);
-    progress.next ??= this.#convertChanged(target, progress);
-    return progress.next;
+    progress.queued ??= this.#convertChanged(target, progress);
+    return progress.queued;
   }
 
   /**
@@ -172,7 +172,6 @@ export class Projector {
   /** Does some of the work on one projection. Returns the delay until more is due, in ms. */
   async #advance(target: Target): Promise<number> {
     const { index, projection } = target;
-    const { host, definition } = this.#indexes.type;
     await this.catchUp(index, projection);
     for (let steps = 0;; steps++) {
       const hasStepped = await this.#passSome(target);
@@ -180,15 +179,23 @@ export class Projector {
       if (steps === stepsPerTurn) return 0;
     }
     const retryInMs = await this.#retryFailed(target);
-    const own = levelIn(definition, index.spec);
-    const isOfOlderCode = covers(own, projection) && !isSameLevel(own, projection);
-    // Only code that this host neither has nor has replaced can vanish in a rollback.
-    if (isOfOlderCode || this.#hasCodeOf(target)) return retryInMs;
-    // An empty conversion probes whether any host still has the code.
-    if (host.now() - this.#progressOf(target).answeredMs >= probeMs) {
-      await this.#convert(target, []);
-    }
+    if (!this.#mayLoseCode(target)) return retryInMs;
+    const silentMs = this.#indexes.type.host.now() - this.#progressOf(target).answeredMs;
+    if (silentMs >= probeMs) await this.#probeForCode(target);
     return Math.min(retryInMs, probeMs);
+  }
+
+  /** True for code that this host neither has nor has replaced, which a rollback may remove. */
+  #mayLoseCode(target: Target): boolean {
+    const { index, projection } = target;
+    const own = levelIn(this.#indexes.type.definition, index.spec);
+    const isOfOlderCode = covers(own, projection) && !isSameLevel(own, projection);
+    return !isOfOlderCode && !this.#hasCodeOf(target);
+  }
+
+  /** Sends an empty conversion. @throws `unavailable` if no host has the projection's code. */
+  #probeForCode(target: Target): Promise<unknown> {
+    return this.#convert(target, []);
   }
 
   /** Takes one step of a pass. Returns false if none is due. */
@@ -199,8 +206,7 @@ export class Projector {
     if (target === undefined || from === undefined) return false;
     using _step = await this.#dependencies.steps.acquire();
     await term.copy.prefetchRange(from, stepLimits.rows);
-    const { before: recordsEnd } = recordRows;
-    const { rows, next } = readStep(term, { after: from, before: recordsEnd }, stepLimits);
+    const { rows, next } = readStep(term, { after: from, before: recordRows.before }, stepLimits);
     const states = this.#statesBehind(target, rows);
     if (states.length > 0) term.growth.checkRoom();
     await this.#convertAndRecord(target, states);
@@ -215,16 +221,12 @@ export class Projector {
 
   async #convertChanged(target: Target, progress: Progress): Promise<void> {
     using _turn = await progress.turn.acquire();
-    progress.next = undefined;
-    const { after: start, before: end } = projectionMarks(
-      target.index,
-      "changed",
-      target.projection.id,
-    );
-    let after = await this.#convertMarked(target, { after: start, before: end });
+    progress.queued = undefined;
+    const marks = projectionMarks(target.index, "changed", target.projection.id);
+    let after = await this.#convertMarked(target, marks);
     while (after !== undefined) {
       await this.#indexes.term.pause();
-      after = await this.#convertMarked(target, { after, before: end });
+      after = await this.#convertMarked(target, { after, before: marks.before });
     }
   }
 
@@ -232,23 +234,16 @@ export class Projector {
   async #retryFailed(target: Target): Promise<number> {
     const { term, type: { host } } = this.#indexes;
     const progress = this.#progressOf(target);
-    const { after: start, before: end } = projectionMarks(
-      target.index,
-      "failed",
-      target.projection.id,
-    );
-    const [failed] = term.scan({ after: progress.lastRetried ?? start, before: end });
+    const marks = projectionMarks(target.index, "failed", target.projection.id);
+    const remaining = { after: progress.lastRetried ?? marks.after, before: marks.before };
+    const [failed] = term.scan(remaining);
     if (failed === undefined && progress.lastRetried === undefined) return Infinity;
     if (progress.retryAtMs === undefined) {
-      progress.retryAtMs = host.now() + backoffMs(retries, progress.retries, host.random());
-      progress.retries++;
+      progress.retryAtMs = host.now() + backoffMs(retryBackoff, progress.backoffs, host.random());
+      progress.backoffs++;
     }
     if (progress.retryAtMs > host.now()) return progress.retryAtMs - host.now();
-    progress.lastRetried = await this.#convertMarked(
-      target,
-      { after: progress.lastRetried ?? start, before: end },
-      { isRetry: true },
-    );
+    progress.lastRetried = await this.#convertMarked(target, remaining, { isRetry: true });
     await this.#indexes.term.pause();
     // Only another failure starts a new backoff. After a success, the next sessions follow at once.
     const hasFailedAgain = failed !== undefined && term.peek(failed.key) !== undefined;

@@ -45,33 +45,30 @@ export async function checkSome(
   after: string,
 ): Promise<CheckStep> {
   const shard = primary.term;
-  const { after: recordsStart, before: recordsEnd } = recordRows;
-  const from = after || recordsStart;
+  const from = after || recordRows.after;
   await shard.copy.prefetchRange(from, stepLimits.rows);
   const index = indexOn(primary, signature);
   if (index.filled === undefined || isCompleting(index)) {
     const message = `${labelOf(primary.type.name, index.spec)} is being built`;
     throw new MycnetError("unavailable", message);
   }
-  const { after: entriesStart, before: entriesEnd } = rowsOfKind(index, "entry");
-  const isAtSessions = after < recordsEnd;
-  if (!isAtSessions && !after.startsWith(entriesStart)) {
+  const entryRows = rowsOfKind(index, "entry");
+
+  // Pass 1. The rows of the sessions sort before those of any index.
+  if (after < recordRows.before) {
+    const { rows } = readStep(shard, { after: from, before: recordRows.before }, stepLimits);
+    const faults = await checkSessions(primary, hosts, index, rows);
+    const next = rows.at(-1)?.key ?? entryRows.after;
+    return await shard.answer({ sessions: rows.length, entries: 0, faults, next });
+  }
+
+  // Pass 2. An index that is built again has its entries under another prefix.
+  if (!after.startsWith(entryRows.after)) {
     throw new MycnetError("conflict", "the index was built again during the check");
   }
-  const { rows } = readStep(
-    shard,
-    { after: from, before: isAtSessions ? recordsEnd : entriesEnd },
-    stepLimits,
-  );
-  const faults = isAtSessions
-    ? await checkSessions(primary, hosts, index, rows)
-    : checkEntries(primary, index, rows);
-  return await shard.answer({
-    sessions: isAtSessions ? rows.length : 0,
-    entries: isAtSessions ? 0 : rows.length,
-    faults,
-    next: rows.at(-1)?.key ?? (isAtSessions ? entriesStart : undefined),
-  });
+  const { rows } = readStep(shard, { after: from, before: entryRows.before }, stepLimits);
+  const faults = checkEntries(primary, index, rows);
+  return await shard.answer({ sessions: 0, entries: rows.length, faults, next: rows.at(-1)?.key });
 }
 
 /** Returns the faults of some sessions: missing entries, and wrong unique values. */
@@ -82,19 +79,18 @@ async function checkSessions(
   rows: readonly LiveRow[],
 ): Promise<Fault[]> {
   const shard = primary.term;
+  const isStored = ([rowKey, bytes]: [string, Uint8Array]) =>
+    sameBytes(shard.peek(rowKey) ?? new Uint8Array(), bytes);
   const faults: Fault[] = [];
   const uniqueValues: UniqueValue[] = [];
   for (const row of rows) {
     const key = sessionOfRow(row.key)!;
-    const entries = entriesOfRow(index, row.value);
-    const isStored = ([row, bytes]: [string, Uint8Array]) =>
-      sameBytes(shard.peek(row) ?? new Uint8Array(), bytes);
-    const conversions = primary.indexes.own.conversionsOf(index, key, entries);
-    const all = { stored: entries, conversions };
-    if (!rowsOfEntries(index, key, all).entries().every(isStored)) {
+    const stored = entriesOfRow(index, row.value);
+    const expected = { stored, conversions: primary.indexes.own.conversionsOf(index, key, stored) };
+    if (!rowsOfEntries(index, key, expected).entries().every(isStored)) {
       faults.push({ key, reason: "the index lacks an entry of this session" });
     }
-    const [value] = placesIn(all, newestProjection(index)?.id).terms;
+    const [value] = placesIn(expected, newestProjection(index)?.id).terms;
     if (index.spec.unique && value !== undefined && isExclusive(value)) {
       uniqueValues.push({ key, value });
     }
@@ -122,37 +118,40 @@ async function checkClaims(
 ): Promise<(Fault & UniqueValue)[]> {
   const { signature } = index.spec;
   const claimant = { shard: shard.primary.shard, isPassive: true };
-  const claims = await askAboutTerms(
+  const claimantLists = await askAboutTerms(
     hosts,
     "claimants",
     sessions.map(({ value }) => homeOf(hosts, value)),
     (terms) => ({ signature, terms }),
   );
-  // For each session, the shards that have claimed its value. Null while that is not known.
-  const claimingShards = claims.map((it) => it === "none" ? [] : it);
-  const rivalClaims = claimingShards.flatMap((shards, at) => {
-    const rivals = (shards ?? []).filter((it) => it !== claimant.shard);
-    return rivals.map((rival) => [rival, sessions[at].value] as const);
+  // A shard answers null while it does not know all claimants of a value.
+  const claimed = sessions.map((session, at) => {
+    const list = claimantLists[at];
+    const shards = list === "none" ? [] : list ?? [];
+    const lacksOwnClaim = list !== null && !shards.includes(claimant.shard);
+    return { ...session, lacksOwnClaim, rivals: shards.filter((it) => it !== claimant.shard) };
   });
+  const questions = claimed.flatMap(({ value, rivals }) =>
+    rivals.map((rival) => [rival, value] as const)
+  );
   const answers = await askAboutTerms(
     hosts,
     "holds",
-    rivalClaims,
+    questions,
     (terms) => ({ signature, terms, claimant }),
   );
   const takenElsewhere = new Set(
-    rivalClaims.filter((_, at) => answers[at] === "taken").map(([, value]) => value),
+    questions.filter((_, at) => answers[at] === "taken").map(([_rival, value]) => value),
   );
-  return sessions.flatMap(({ key, value }, at): (Fault & UniqueValue) | [] => {
+  return claimed.flatMap(({ key, value, lacksOwnClaim }): (Fault & UniqueValue) | [] => {
     // The session may have changed during those requests.
     const stillHasValue = unique.holdersOf(index, value, claimant).some((it) => it === key);
     if (!stillHasValue) return [];
     if (takenElsewhere.has(value) || unique.holding(index, value, claimant, key) === "taken") {
       return { key, value, reason: "another session has the same unique value", isDuplicate: true };
     }
-    const isClaimed = claimingShards[at]?.includes(claimant.shard) ?? true;
     const isClaimQueued = shard.peek(termRow(index, "todo", value)) !== undefined;
-    if (isClaimed || isClaimQueued) return [];
+    if (!lacksOwnClaim || isClaimQueued) return [];
     return { key, value, reason: "its unique value is not claimed" };
   });
 }

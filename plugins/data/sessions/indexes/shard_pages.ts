@@ -59,6 +59,17 @@ interface FirstEntries {
   readonly total?: number | undefined;
 }
 
+/** The first merge of a page. It is final if neither the shards nor the disk have to be awaited. */
+type ReadAhead =
+  | { readonly kind: "final"; readonly page: HostPage }
+  | {
+    readonly kind: "tentative";
+    readonly first: FirstEntries;
+    readonly prefetching: Promise<unknown> | undefined;
+    /** `appliedOf` each part, at the time of the merge. */
+    readonly applied: readonly number[];
+  };
+
 /** Returns the first sessions of some shards. */
 export async function readPage(
   open: OpenQuery,
@@ -181,23 +192,24 @@ async function pageInOneStep(
   step: QueryStep,
 ): Promise<HostPage> {
   const parts = scans.map((it) => it.part);
-  const readEarly = async () => {
+  const readAhead = async () => {
     if (input.terms === undefined) await prefetchScans(scans, step);
-    return await step(() => {
+    return await step((): ReadAhead => {
       const first = mergeFirst(scans, input.limit);
-      const reading = prefetchSessions(first.entries);
-      const isFinal = caughtUp === undefined && reading === undefined;
-      const page = isFinal ? pageOf(first.entries, first.hasMore, input) : undefined;
-      return { page, first, reading, applied: isFinal ? [] : parts.map(appliedOf) };
+      const prefetching = prefetchSessions(first.entries);
+      if (caughtUp === undefined && prefetching === undefined) {
+        return { kind: "final", page: pageOf(first.entries, first.hasMore, input) };
+      }
+      return { kind: "tentative", first, prefetching, applied: parts.map(appliedOf) };
     });
   };
-  const [early] = await Promise.all([readEarly(), caughtUp]);
-  if (early.page !== undefined) return early.page;
-  await early.reading;
+  const [ahead] = await Promise.all([readAhead(), caughtUp]);
+  if (ahead.kind === "final") return ahead.page;
+  await ahead.prefetching;
   return await step(() => {
     parts.forEach(checkUnchanged);
-    const isCurrent = parts.every((it, at) => appliedOf(it) === early.applied[at]);
-    const { entries, hasMore } = isCurrent ? early.first : mergeFirst(scans, input.limit);
+    const hasNoWrite = parts.every((it, at) => appliedOf(it) === ahead.applied[at]);
+    const { entries, hasMore } = hasNoWrite ? ahead.first : mergeFirst(scans, input.limit);
     return pageOf(entries, hasMore, input);
   });
 }

@@ -20,7 +20,7 @@ import type { ShardIndex } from "./catalog.ts";
 import type { Entries } from "./entries.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
 import { answering, maxProjections, needsConversion, type Projection } from "./projections.ts";
-import { checkStatesFit, obstacleTo } from "./readiness.ts";
+import { checkStatesFit, type Obstacle, obstacleTo } from "./readiness.ts";
 import {
   type Confirmed,
   type EntriesInput,
@@ -126,27 +126,30 @@ function partOf(primary: IndexedPrimary, input: QueryInput, hashes: TermHashes):
   }
   const obstacle = obstacleTo(primary, index, input);
   // A probe may miss sessions, since its caller asks again if it finds none.
-  if (obstacle === undefined || (obstacle.needsNewerCaller && input.isProbe)) {
-    // An operator has no code, and sees the index as this host's code does.
-    const isOperator = input.stateVersion === asStored.stateVersion;
-    const level = isOperator ? levelIn(type.definition, index.spec) : input;
-    return {
-      primary,
-      type,
-      shard: term.primary.shard,
-      copy: term.copy,
-      index,
-      groups: new TermGroups(term.copy, index, hashes),
-      within: answering(index, level) ?? "stored",
-      currentIndex: () => indexOn(primary, input.signature),
-    };
+  if (obstacle !== undefined && !(obstacle.needsNewerCaller && input.isProbe)) {
+    throw refusalOf(type.name, index, obstacle);
   }
+  // An operator has no code, and sees the index as this host's code does.
+  const isOperator = input.stateVersion === asStored.stateVersion;
+  const level = isOperator ? levelIn(type.definition, index.spec) : input;
+  return {
+    primary,
+    type,
+    shard: term.primary.shard,
+    copy: term.copy,
+    index,
+    groups: new TermGroups(term.copy, index, hashes),
+    within: answering(index, level) ?? "stored",
+    currentIndex: () => indexOn(primary, input.signature),
+  };
+}
+
+function refusalOf(type: string, { spec }: ShardIndex, obstacle: Obstacle): MycnetError {
   const { code = "unavailable", reason, remedy, needsNewerCaller } = obstacle;
-  if (needsNewerCaller) {
-    throw needsNewerCode(`${labelOf(type.name, index.spec)} ${reason}`, remedy!);
-  }
-  throw new MycnetError(code, `${labelOf(type.name, index.spec)} ${reason}`, {
-    remedy: remedy ?? `\`mycnet sessions indexes ${type.name}\` shows the progress.`,
+  const message = `${labelOf(type, spec)} ${reason}`;
+  if (needsNewerCaller) return needsNewerCode(message, remedy!);
+  return new MycnetError(code, message, {
+    remedy: remedy ?? `\`mycnet sessions indexes ${type}\` shows the progress.`,
   });
 }
 
@@ -156,15 +159,15 @@ export function untilCurrent(
   input: QueryInput,
 ): Promise<unknown> | undefined {
   const confirm = () => allPending(parts, (it) => untilConfirmed(it, input));
-  const convert = () => allPending(parts, untilConverted)?.then(confirm) ?? confirm();
-  const outcomes = allPending(parts, (it) => untilDecided(it, termsOf(input)));
-  if (outcomes === undefined) return convert();
-  return raceTimeout(parts[0].primary.type.host, outcomesMs, outcomes, () => {
+  const convertAndConfirm = () => allPending(parts, untilConverted)?.then(confirm) ?? confirm();
+  const decided = allPending(parts, (it) => untilDecided(it, termsOf(input)));
+  if (decided === undefined) return convertAndConfirm();
+  return raceTimeout(parts[0].primary.type.host, outcomesMs, decided, () => {
     const message = "a prepared transaction that changes the result is undecided";
     throw new MycnetError("unavailable", message, {
       remedy: "Check `mycnet transactions` for transactions in doubt.",
     });
-  }).then(convert);
+  }).then(convertAndConfirm);
 }
 
 /** Starts a wait for each item. Returns no promise if none has anything to wait for. */
@@ -205,7 +208,7 @@ function untilDecided(
   part: LedPart,
   terms: readonly string[],
 ): Promise<unknown> | undefined {
-  const { participant, term } = part.primary;
+  const { participant, term: shardRows } = part.primary;
   const outcomes: Promise<void>[] = [];
   const matches = (value: Uint8Array | undefined): boolean =>
     mayHaveTerm(part, entriesOfRow(part.index, value), terms);
@@ -215,7 +218,8 @@ function untilDecided(
       const key = sessionOfRow(row.key);
       const outcome = key === undefined ? undefined : participant.outcomes.of(key);
       if (outcome === undefined) continue;
-      if (matches(row.value) || matches(term.peek(row.key))) outcomes.push(outcome);
+      // The transaction may move the session into the result, or out of it.
+      if (matches(row.value) || matches(shardRows.peek(row.key))) outcomes.push(outcome);
     }
   }
   return outcomes.length > 0 ? Promise.all(outcomes) : undefined;

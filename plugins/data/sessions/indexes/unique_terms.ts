@@ -166,17 +166,39 @@ export class UniqueTerms {
     // An index that is still being built may lack the entry of a session with the term.
     if (index.filled === undefined && !claimant.isPassive) return "busy";
     const staged = this.#stagedSessions(index, term).filter((it) => it.key !== ownKey);
+    const byStored = this.#holdingOfStored(index, term, claimant, staged, ownKey);
+    if (byStored === "taken") return "taken";
+    const byStaged = this.#contestStaged(claimant, staged);
+    return byStaged === "free" ? byStored : byStaged;
+  }
+
+  /** Returns whether a stored session has a term, given that a transaction may take it away. */
+  #holdingOfStored(
+    index: ShardIndex,
+    term: string,
+    claimant: Claimant,
+    staged: readonly StagedSession[],
+    ownKey: string | undefined,
+  ): Holding {
     let holding: Holding = "free";
     for (const key of this.holdersOf(index, term, claimant)) {
       if (key === ownKey) continue;
-      // The transaction, if any, in which that session gives the term up.
-      const leaving = staged.find((it) => it.key === key && !it.hasTerm)?.work;
-      if (leaving !== undefined && leaving.id === claimant.transaction) continue;
+      const givingUp = staged.find((it) => it.key === key && !it.hasTerm)?.work;
+      if (givingUp === undefined) return "taken";
+      // The claimant's own transaction moves the term from one session to another.
+      if (givingUp.id === claimant.transaction) continue;
+      if (!givingUp.isPrepared) return "taken";
       // A prepared transaction may have committed already, so its caller may know the term as free.
-      if (!leaving?.isPrepared) return "taken";
       holding = "busy";
     }
-    for (const { work } of staged.filter((it) => it.hasTerm)) {
+    return holding;
+  }
+
+  /** Returns whether a transaction keeps the term from a claimant. Aborts those that give way. */
+  #contestStaged(claimant: Claimant, staged: readonly StagedSession[]): Holding {
+    let holding: Holding = "free";
+    for (const { work, hasTerm } of staged) {
+      if (!hasTerm) continue;
       if (work.id === claimant.transaction) return "taken";
       if (mayWound(claimant, work)) {
         this.#transactions.wound(work.id, "another change needed its unique value");
