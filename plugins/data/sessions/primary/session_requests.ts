@@ -24,20 +24,28 @@ import type { SessionPrimary } from "./session_runner.ts";
 
 /** How long the outcome of `replace` is kept for retries, in ms. */
 const receiptMs = 10 * 60_000;
+/** A request's id acts as a client with only this call, so that a retry finds its receipt. */
+const onlyCall = 1;
+
+interface Replacement {
+  /** The id of the request. */
+  readonly id: string;
+  readonly key: string;
+  /** Undefined to delete the session. */
+  readonly image: SessionImage | undefined;
+  readonly eraseHistory: boolean | undefined;
+  readonly by: string | undefined;
+}
 
 export const sessionRequests: ShardHandlers<SessionPrimary, SessionRequests> = {
   /** Replaces a session with an image from a backup, or deletes it. Returns true if it existed. */
-  async replace(
-    primary,
-    { id, key, image: given, results, overwrite, eraseHistory },
-    { by },
-  ) {
-    const { type, term, subscriptions } = primary;
-    const image = given && await migrateForIndexes(primary, given);
+  async replace(primary, request, { by }) {
+    const { id, key, results, overwrite, eraseHistory } = request;
+    const { term } = primary;
+    const image = request.image && await migrateForIndexes(primary, request.image);
     using _lock = await lockKey(primary, key);
     checkServing(primary);
-    // The request's id serves as a client with a single call, so a retry finds its receipt.
-    const earlier = term.resultOf(id, 1);
+    const earlier = term.resultOf(id, onlyCall);
     if (earlier instanceof Uint8Array) return await term.answer(decode(earlier) as boolean);
     const record = term.recordOf(key);
     const existed = record !== undefined;
@@ -46,19 +54,7 @@ export const sessionRequests: ShardHandlers<SessionPrimary, SessionRequests> = {
       if (image === undefined && !eraseHistory) term.growth.checkDeletion();
       using _claims = image && await admitImage(primary, image, record);
       checkServing(primary);
-      const rows: Row[] = [];
-      deleteSession(key, record?.events, term.read, rows);
-      if (image) restoreSession(primary, image, record?.events?.last, rows);
-      const time = type.host.wallTime();
-      const expires = time + receiptMs;
-      const result = encode(existed);
-      const receipt = { client: id, sequence: 1, acknowledged: 0, expires, result };
-      // The restore writes some of the rows that the deletion has just removed.
-      const lastWritePerRow = [...new Map(rows.map((it) => [it.key, it])).values()];
-      const name = image ? "restore" : "delete";
-      const cause = { kind: "operator", name, id, by, erased: eraseHistory ? [key] : [] } as const;
-      const onCommit = () => subscriptions.end(key);
-      term.append({ time, rows: lastWritePerRow, receipt, onCommit }, cause);
+      appendReplacement(primary, { id, key, image, eraseHistory, by }, record);
       if (results !== undefined) await replaceResults(primary, key, results);
     }
     return await term.answer(existed);
@@ -70,6 +66,29 @@ export const sessionRequests: ShardHandlers<SessionPrimary, SessionRequests> = {
     return await primary.term.answer(primary.runner.scheduler.losses.retry(key));
   },
 };
+
+/** Appends one entry that deletes a session, restores its image if any, and keeps a receipt. */
+function appendReplacement(
+  primary: SessionPrimary,
+  { id, key, image, eraseHistory, by }: Replacement,
+  before: SessionRecord | undefined,
+): void {
+  const { type, term, subscriptions } = primary;
+  const rows: Row[] = [];
+  deleteSession(key, before?.events, term.read, rows);
+  if (image) restoreSession(primary, image, before?.events?.last, rows);
+  // The restore writes some of the rows that the deletion has just removed.
+  const lastWritePerRow = [...new Map(rows.map((it) => [it.key, it])).values()];
+
+  const time = type.host.wallTime();
+  const expires = time + receiptMs;
+  const existed = encode(before !== undefined);
+  const receipt = { client: id, sequence: onlyCall, acknowledged: 0, expires, result: existed };
+  const name = image ? "restore" : "delete";
+  const cause = { kind: "operator", name, id, by, erased: eraseHistory ? [key] : [] } as const;
+  const onCommit = () => subscriptions.end(key);
+  term.append({ time, rows: lastWritePerRow, receipt, onCommit }, cause);
+}
 
 /** Migrates an older image if the type has indexes, because they check the migrated values. */
 async function migrateForIndexes(
@@ -104,14 +123,14 @@ async function replaceResults(
   const prefix = `i${recordRow(key)}`;
   const kept = results.map(resultRow);
   const keptKeys = new Set(kept.map((it) => it.key));
+  const committed = () => term.answer(null);
   term.write(kept);
-  if (kept.length > 0) await term.answer(null);
-  for await (
-    const rows of scanInSteps(term, { after: prefix, before: `${prefix}#` }, deletionLimits)
-  ) {
+  if (kept.length > 0) await committed();
+  const resultRows = { after: prefix, before: `${prefix}#` };
+  for await (const rows of scanInSteps(term, resultRows, deletionLimits)) {
     const later = rows.map((it) => it.key).filter((it) => !keptKeys.has(it));
     term.write(later.map(deletionOf));
-    if (later.length > 0) await term.answer(null);
+    if (later.length > 0) await committed();
   }
 }
 

@@ -3,6 +3,7 @@ import {
   deleteSession,
   type Receipt,
   type Row,
+  type SessionRecord,
   type StoredTimer,
 } from "@mycnet/protocols/sessions";
 import { codeOf, textOf } from "../../../../core/mod.ts";
@@ -64,10 +65,21 @@ export async function writeState(
       deleteSession(key, record?.events, term.read, rows);
       return term.append({ time, rows, receipt, onCommit: () => subscriptions.end(key) }, cause);
     }
-    const kept = record ?? { usedAt: type.expires ? time : 0, timers: [], events: undefined };
-    const isRenewed = type.definition.session.expireFrom === "lastChange";
-    const usedAt = isRenewed ? time : kept.usedAt;
-    const changed = { ...kept, ...after, usedAt, timers: timers ?? kept.timers, changedAt: time };
+    const changed = changedRecord(type, record, after, timers, time);
     term.append({ time, rows: [type.write(key, changed)], receipt }, cause);
   });
+}
+
+/** Returns a session's record with a new state. It keeps its timers, unless others are given. */
+function changedRecord(
+  type: SessionPrimary["type"],
+  before: SessionRecord | undefined,
+  after: VersionedState,
+  timers: readonly StoredTimer[] | undefined,
+  time: number,
+): SessionRecord {
+  const kept = before ?? { usedAt: type.expires ? time : 0, timers: [], events: undefined };
+  const renewsExpiry = type.definition.session.expireFrom === "lastChange";
+  const usedAt = renewsExpiry ? time : kept.usedAt;
+  return { ...kept, ...after, usedAt, timers: timers ?? kept.timers, changedAt: time };
 }

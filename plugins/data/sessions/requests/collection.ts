@@ -46,22 +46,22 @@ export function collectionOf(
   partition?: string,
 ): SessionCollection {
   const { name } = definition;
-  const requestFor = (
-    what: string,
-    { timeout, signal }: SessionQueryOptions,
-    isContinued = false,
-  ) =>
-    ownQuery(`${what} of ${name}`, parseDuration(timeout ?? defaultTimeoutMs), signal, isContinued);
-  const shardsFor = (query: QueryRequest, admitted?: AdmittedQuery) => {
-    const timeoutMs = admitted?.leftMs ?? query.timeoutMs;
-    return open(name, { signal: query.signal, timeoutMs, query, admitted });
-  };
-  const run = <T>(query: QueryRequest, read: (shards: TypeShards) => Promise<T>): Promise<T> =>
-    admission.run(query, async (admitted) => await read(await shardsFor(query, admitted)));
+  /** @param isContinued true for the later rounds of a listing. */
+  function requestFor(what: string, options: SessionQueryOptions, { isContinued = false } = {}) {
+    const timeoutMs = parseDuration(options.timeout ?? defaultTimeoutMs);
+    return ownQuery(`${what} of ${name}`, timeoutMs, options.signal, isContinued);
+  }
+  function openShards(request: QueryRequest, admitted?: AdmittedQuery) {
+    const timeoutMs = admitted?.leftMs ?? request.timeoutMs;
+    return open(name, { signal: request.signal, timeoutMs, query: request, admitted });
+  }
+  function readAdmitted<T>(request: QueryRequest, read: (shards: TypeShards) => Promise<T>) {
+    return admission.run(request, async (it) => await read(await openShards(request, it)));
+  }
   function totalMethod(method: string, read: (shards: TypeShards) => Promise<number>) {
     return async (options = {}) => {
       validateStrictly(method, options, queryRules);
-      return await run(requestFor("totals", options), read);
+      return await readAdmitted(requestFor("totals", options), read);
     };
   }
   async function* list(options: SessionListOptions = {}) {
@@ -69,10 +69,11 @@ export function collectionOf(
     validateStrictly("list", options, listRules);
     const prefix = prefixWithin(partition, options.prefix);
     let request = requestFor("listings", options);
-    const shards = await shardsFor(request);
+    const shards = await openShards(request);
+    // Each round is admitted by itself, and has the whole timeout.
     const admit: AdmitRound = async (round) => {
-      await run(request, round);
-      request = requestFor("listings", options, true);
+      await readAdmitted(request, round);
+      request = requestFor("listings", options, { isContinued: true });
     };
     const { stateVersion = 1 } = definition.session;
     const query = { ...queryOf(options), prefix, stateVersion };
@@ -81,13 +82,11 @@ export function collectionOf(
       for (const session of sessions) yield entryOf(definition, session);
     }
   }
+  const count = (shards: TypeShards) =>
+    partition === undefined ? totalOf(shards, "sessions") : countPartition(shards, partition);
   return {
     list: list as SessionCollection["list"],
-    count: totalMethod(
-      "count",
-      (shards) =>
-        partition === undefined ? totalOf(shards, "sessions") : countPartition(shards, partition),
-    ),
+    count: totalMethod("count", count),
     bytes: totalMethod("bytes", (shards) => totalOf(shards, "bytes")),
   };
 }

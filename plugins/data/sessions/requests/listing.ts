@@ -34,9 +34,14 @@ import { needsNewerCode } from "./state_conversion.ts";
 
 /** Pages start small, so that a short listing is cheap. */
 const firstPageSessions = 16;
+const pageGrowth = 4;
 const maxPageSessions = 512;
+/** A partition is in one shard, so its first page can be larger. */
+const firstPartitionPageSessions = maxPageSessions / pageGrowth;
 /** The size of the pages of all shards together, in bytes. */
 const roundBytes = 4 * 1024 * 1024;
+/** `roundBytes` is divided by at least this, so that few shards do not get huge pages. */
+const minPagesPerRound = 8;
 
 /** What to list. */
 export type ListQuery = Pick<
@@ -67,45 +72,47 @@ export async function* listSessions(
   query: ListQuery,
   admit: AdmitRound = (round) => round(shards),
 ): AsyncGenerator<ListedSession[]> {
-  const { after } = query;
   const partition = shards.isPartitioned ? partitionOf(query.prefix) : undefined;
-  const asked = shards.shardsOf(partition);
-  // A partition is in one shard, so its first page can be larger. Each page is four times the last.
-  const firstLimit = partition === undefined ? firstPageSessions : maxPageSessions / 4;
-  const maxBytes = Math.ceil(roundBytes / Math.max(8, asked.length));
-  const cursors = asked.map((shard): Cursor => (
-    { shard, after, pages: 0, refillAt: 0, unread: [] }
+  const cursors = shards.shardsOf(partition).map((shard): Cursor => (
+    { shard, after: query.after, pages: 0, refillAt: 0, unread: [] }
   ));
-  const queryAt = ({ after, pages }: Cursor): PageQuery => {
-    const limit = Math.min(maxPageSessions, firstLimit * 4 ** pages);
+  const firstLimit = partition === undefined ? firstPageSessions : firstPartitionPageSessions;
+  const maxBytes = Math.ceil(roundBytes / Math.max(minPagesPerRound, cursors.length));
+  const nextPageOf = ({ after, pages }: Cursor): PageQuery => {
+    const limit = Math.min(maxPageSessions, firstLimit * pageGrowth ** pages);
     return { ...query, after: after!, limit, maxBytes, isFirst: pages === 0 };
   };
-  let latest = shards;
-  let lastKey = after;
+  let currentShards = shards;
+  const isResharded = () => currentShards.layout !== shards.layout;
+  let lastKey = query.after;
   let unfinished = cursors;
   while (unfinished.length > 0) {
     const low = unfinished.filter((it) => it.unread.length <= it.refillAt);
-    await admit(async (from) => {
-      latest = from;
-      if (from.layout !== shards.layout) return;
-      const pages = await readPages(from, new Map(low.map((it) => [it.shard, queryAt(it)])));
+    await admit(async (admitted) => {
+      currentShards = admitted;
+      if (isResharded()) return;
+      const pages = await readPages(admitted, new Map(low.map((it) => [it.shard, nextPageOf(it)])));
       for (const cursor of low) addPage(cursor, pages.get(cursor.shard)!);
     });
-    if (latest.layout !== shards.layout) {
-      return yield* listSessions(latest, { ...query, after: lastKey }, admit);
+    if (isResharded()) {
+      return yield* listSessions(currentShards, { ...query, after: lastKey }, admit);
     }
     unfinished = unfinished.filter((it) => it.after !== undefined);
-    // Every shard has been read up to here. Undefined once all are at their ends.
-    const bound = unfinished.map((it) => keyOrder(it.after!)).sort().at(0);
-    const ready = cursors.map(({ unread }) => {
-      const count = unread.findLastIndex((it) => bound === undefined || it.order <= bound) + 1;
-      return unread.splice(0, count);
-    });
-    const batch = ready[0].concat(...ready.slice(1)).sort(byOrder).map((it) => it.session);
+    const lowestReached = unfinished.map((it) => keyOrder(it.after!)).sort().at(0);
+    const batch = takeUpTo(cursors, lowestReached);
     const last = batch.at(-1);
     if (last !== undefined) [lastKey] = last;
     yield batch;
   }
+}
+
+/** Removes the unread sessions up to a bound, or all without one, and returns them in key order. */
+function takeUpTo(cursors: readonly Cursor[], bound: string | undefined): ListedSession[] {
+  const taken = cursors.map(({ unread }) => {
+    const count = unread.findLastIndex((it) => bound === undefined || it.order <= bound) + 1;
+    return unread.splice(0, count);
+  });
+  return taken[0].concat(...taken.slice(1)).sort(byOrder).map((it) => it.session);
 }
 
 /**

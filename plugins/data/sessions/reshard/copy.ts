@@ -29,32 +29,41 @@ export interface Generations {
 }
 
 /** Closes the old shards, and waits until nothing changes them. @throws `timeout`. */
-export async function freezeAll({ host, plan, old, signal }: Generations): Promise<FrozenShard[]> {
+export async function freezeAll(generations: Generations): Promise<FrozenShard[]> {
+  const { host, plan, old } = generations;
   await old.askAll("closeForPlan", { plan });
-  const untilMs = host.now() + drainMs;
-  /** Polls each shard until it no longer names anything that it waits for. */
-  const untilAll = (waitsOf: (shard: number) => Promise<string | undefined>) =>
-    forEachConcurrently(old.all, concurrentShards, async (shard) => {
-      for (let waits = 0;; waits++) {
-        const waitsFor = await waitsOf(shard);
-        if (waitsFor === undefined) return;
-        if (host.now() >= untilMs) {
-          const message = `shard ${shard} of "${old.type}" has waited ${drainMs / 1000} s for ` +
-            waitsFor;
-          throw new MycnetError("timeout", message, { remedy: "Try again once that has ended." });
-        }
-        await backOff(host, drainPauses, waits, signal);
-      }
-    });
+  const deadlineMs = host.now() + drainMs;
   // A handler may call any shard, so all shards are drained before the first is frozen.
-  await untilAll(async (shard) => (await old.ask(shard, "drain", { plan })).waitsFor);
+  await pollOldShards(generations, deadlineMs, async (shard) => {
+    return (await old.ask(shard, "drain", { plan })).waitsFor;
+  });
   const frozen: FrozenShard[] = [];
-  await untilAll(async (shard) => {
+  await pollOldShards(generations, deadlineMs, async (shard) => {
     const answer = await old.ask(shard, "freeze", { plan });
     if ("waitsFor" in answer) return answer.waitsFor;
     frozen.push(answer);
   });
   return frozen;
+}
+
+/** @param poll returns what a shard still waits for, or undefined once that shard is done. */
+function pollOldShards(
+  { host, old, signal }: Generations,
+  deadlineMs: number,
+  poll: (shard: number) => Promise<string | undefined>,
+): Promise<void> {
+  return forEachConcurrently(old.all, concurrentShards, async (shard) => {
+    for (let pauses = 0;; pauses++) {
+      const waitsFor = await poll(shard);
+      if (waitsFor === undefined) return;
+      if (host.now() >= deadlineMs) {
+        const message = `shard ${shard} of "${old.type}" has waited ${drainMs / 1000} s for ` +
+          waitsFor;
+        throw new MycnetError("timeout", message, { remedy: "Try again once that has ended." });
+      }
+      await backOff(host, drainPauses, pauses, signal);
+    }
+  });
 }
 
 /**

@@ -156,15 +156,15 @@ class Resharding {
 
   /**
    * Returns once the new shards serve. After an error, the old ones serve again.
-   * @param run the lock's epoch, by which the hosts can tell whether this node still holds it.
+   * @param lockEpoch lets the hosts tell whether this node still holds the lock.
    */
-  async perform(run: number): Promise<ReshardReport> {
+  async perform(lockEpoch: number): Promise<ReshardReport> {
     const { host, identity, layouts, type } = this.#parts;
     const { from, to } = this.#report;
     this.#update({ phase: "preparing" });
-    const plan = await layouts.propose(type, { ...to, node: identity.self.id, run });
+    const plan = await layouts.propose(type, { ...to, node: identity.self.id, run: lockEpoch });
     try {
-      await this.#fill(plan);
+      await this.#fillNewShards(plan);
       host.mark?.("reshard.filled");
       const isSwitched = await layouts.settle(type, plan.generation, "switch");
       if (!isSwitched) throw cancelled(type);
@@ -183,21 +183,23 @@ class Resharding {
   }
 
   /** Creates the new shards, freezes the old ones, and copies their data. */
-  async #fill(plan: ReshardPlan): Promise<void> {
+  async #fillNewShards(plan: ReshardPlan): Promise<void> {
     const { host, layouts, open, type, options, by } = this.#parts;
     using stack = new DisposableStack();
     const ended = stack.adopt(new AbortController(), (it) => it.abort());
     const signal = anySignal(this.#parts.signal, ended.signal);
-    const planned = layouts.follow(type, plan, signal);
-    stack.use(planned.onChange(() => {
-      if (planned.hasEnded(plan.generation)) ended.abort(cancelled(type));
+    const newRoutes = layouts.follow(type, plan, signal);
+    // An operator or the hosts may cancel the plan at any time.
+    stack.use(newRoutes.onChange(() => {
+      if (newRoutes.hasEnded(plan.generation)) ended.abort(cancelled(type));
     }));
+
     const old = await open(type, { signal, by });
-    await this.#untilCopies(old, planned, plan, signal);
-    const next = await open(type, { signal, by, planned });
+    await this.#untilReplicated(old, newRoutes, plan, signal);
+    const next = await open(type, { signal, by, planned: newRoutes });
     const generations = { host, plan: plan.generation, old, next, signal };
     const ofPlan = { plan: plan.generation };
-    const lineages = await next.askAll("lineageInPlan", ofPlan);
+    const lineagesBefore = await next.askAll("lineageInPlan", ofPlan);
 
     this.#closedAtMs = host.now();
     this.#update({ phase: "closing" });
@@ -212,22 +214,18 @@ class Resharding {
     });
 
     this.#update({ phase: "switching" });
-    await this.#untilCopies(old, planned, plan, signal);
-    // An old shard that has lost its data is no longer frozen, and a new one has another lineage.
+    await this.#untilReplicated(old, newRoutes, plan, signal);
+    // An old shard that has lost its data is no longer frozen, and so refuses this request.
     await old.askAll("lineageInPlan", ofPlan);
-    const latestLineages = await next.askAll("lineageInPlan", ofPlan);
-    if (latestLineages.join() !== lineages.join()) {
-      throw new MycnetError("state_lost", `a new shard of "${type}" has lost its copies`, {
-        remedy: "Nothing has changed. Run the command again.",
-      });
-    }
+    const lineagesAfter = await next.askAll("lineageInPlan", ofPlan);
+    if (lineagesAfter.join() !== lineagesBefore.join()) throw lostCopies(type);
     signal.throwIfAborted();
   }
 
   /** Waits until every new shard has as many copies as the old ones. @throws `timeout`. */
-  async #untilCopies(
+  async #untilReplicated(
     old: ReshardShards,
-    planned: LayoutRoutes,
+    newRoutes: LayoutRoutes,
     { shards }: ReshardPlan,
     signal: AbortSignal,
   ): Promise<void> {
@@ -235,13 +233,13 @@ class Resharding {
     const numbers = Array.from({ length: shards }, (_, at) => at);
     const findShort = (): number | undefined => {
       const wanted = Math.max(1, Math.min(...old.all.map((it) => routes.copiesOf(it).length)));
-      return numbers.find((it) => planned.copiesOf(it).length < wanted);
+      return numbers.find((it) => newRoutes.copiesOf(it).length < wanted);
     };
-    await untilRoutes(host, [routes, planned], () => findShort() === undefined, copiesMs, signal);
+    await untilRoutes(host, [routes, newRoutes], () => findShort() === undefined, copiesMs, signal);
     const short = findShort();
     if (short === undefined) return;
     const message = `the new shard ${short} of "${type}" is short of copies after ` +
-      `${copiesMs / 1000} s: ${planned.describe(short)}`;
+      `${copiesMs / 1000} s: ${newRoutes.describe(short)}`;
     throw new MycnetError("timeout", message, { remedy: "Check `mycnet status`, and try again." });
   }
 
@@ -310,6 +308,12 @@ async function untilRoutes(
 function cancelled(type: string): MycnetError {
   return new MycnetError("cancelled", `the resharding of "${type}" was cancelled`, {
     remedy: "Nothing has changed. The old shards serve again.",
+  });
+}
+
+function lostCopies(type: string): MycnetError {
+  return new MycnetError("state_lost", `a new shard of "${type}" has lost its copies`, {
+    remedy: "Nothing has changed. Run the command again.",
   });
 }
 

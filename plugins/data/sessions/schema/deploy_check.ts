@@ -59,7 +59,8 @@ const recheckMs = 5000;
 /** How often a host asks whether others still have another schema, in ms. */
 const othersMs = 30_000;
 /**
- * The errors of a node that does not host the type. It refuses a worker, as it would any client.
+ * The errors of a node that is asked for its schema, but does not host the type. A worker that
+ * asks gets `permission_denied`, because such a node takes the worker for a client of the type.
  */
 const absentCodes = ["unavailable", "permission_denied"];
 const retries = { initial: 200, cap: 10_000, least: 0.5 };
@@ -93,7 +94,7 @@ interface Rollout {
 /** The check of one hosted type. It runs until it has passed or is disposed of. */
 export class DeployCheck implements Disposable {
   readonly #type: SessionType;
-  readonly #node: DeployCheckDependencies;
+  readonly #dependencies: DeployCheckDependencies;
   readonly #stopped = new AbortController();
   /** For each unfinished shard, the key up to which its states match. */
   readonly #cursors = new Map<number, string>();
@@ -109,9 +110,9 @@ export class DeployCheck implements Disposable {
    */
   #holdsUntilMs: number;
 
-  constructor(type: SessionType, node: DeployCheckDependencies) {
+  constructor(type: SessionType, dependencies: DeployCheckDependencies) {
     this.#type = type;
-    this.#node = node;
+    this.#dependencies = dependencies;
     this.#holdsUntilMs = type.host.now() + sampleMs;
     this.#run().catch((error) => {
       if (this.#stopped.signal.aborted) return;
@@ -173,19 +174,21 @@ export class DeployCheck implements Disposable {
   }
 
   #readAccepted(): Promise<{ schemas: SchemaId[] }> {
-    return this.#retry(() => readHistory(this.#engine, this.#type.name, this.#stopped.signal));
+    return this.#retry(() =>
+      readHistory(this.#coordination, this.#type.name, this.#stopped.signal)
+    );
   }
 
   #accept(): Promise<void> {
     const { name } = this.#type;
     const { signal } = this.#stopped;
     this.#endHolding();
-    return this.#retry(() => acceptSchema(this.#engine, name, schemaOf(this.#type), signal));
+    return this.#retry(() => acceptSchema(this.#coordination, name, schemaOf(this.#type), signal));
   }
 
   /** Step 4: waits until the last check has been done by another host, or falls to this one. */
   async #watchRollout(): Promise<"acceptedByAnotherHost" | "lastCheckIsDue"> {
-    const { log, openShards, self } = this.#node;
+    const { log, openShards, self } = this.#dependencies;
     const { host, name } = this.#type;
     const { signal } = this.#stopped;
     const own = schemaOf(this.#type);
@@ -215,7 +218,7 @@ export class DeployCheck implements Disposable {
 
   /** Steps 1 to 3: resolves when the states that this host has to check all match. */
   async #checkStates(): Promise<Rollout> {
-    const { log, openShards, self } = this.#node;
+    const { log, openShards, self } = this.#dependencies;
     const { signal } = this.#stopped;
     const shards = await this.#retry(() => openShards(this.#type.name, { signal }));
     const hosts = await this.#retry(() => runningSchemas(log, shards, absentCodes));
@@ -275,7 +278,7 @@ export class DeployCheck implements Disposable {
    * Waits until the type has shards. Before that it has no states, and must get no schema record.
    */
   async #untilPlaced(): Promise<void> {
-    const routes = this.#node.log.routes(this.#type.name);
+    const routes = this.#dependencies.log.routes(this.#type.name);
     while (routes.shards === undefined) {
       const changed = Promise.withResolvers<void>();
       using _watch = routes.onChange(changed.resolve);
@@ -283,8 +286,8 @@ export class DeployCheck implements Disposable {
     }
   }
 
-  get #engine(): Coordination {
-    const [engine] = this.#node.engines;
+  get #coordination(): Coordination {
+    const [engine] = this.#dependencies.engines;
     if (engine === undefined) throw new MycnetError("unavailable", "no coordination plugin runs");
     return engine;
   }

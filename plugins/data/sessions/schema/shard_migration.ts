@@ -51,26 +51,30 @@ export const shardMigration: ShardHandlers<SessionPrimary, MigrationRequests> = 
     const { rows, hasMore } = recordsAfter(term.copy, { ...page, after });
     const outcomes = await Promise.all(rows.map(async (row) => {
       const key = sessionOfRow(row.key)!;
-      // `convert` only computes the new state. `store` does that again under the lock, and writes
-      // it.
       if (dryRun) return await convert(primary, key, row.value);
-      if (type.isOlder(viewRecord(row.value))) return await store(primary, key);
-      // A session that is up to date needs no lock.
+      if (type.isOlder(viewRecord(row.value))) return await convertAndStore(primary, key);
+      // A state of the current version seldom changes, so it is first converted without a lock.
       const outcome = await convert(primary, key, row.value);
-      return outcome.state === undefined ? outcome : await store(primary, key);
+      return outcome.state === undefined ? outcome : await convertAndStore(primary, key);
     }));
-    const counts = emptyCounts();
-    for (const { key, stateVersion, state, failure } of outcomes.filter((it) => it !== undefined)) {
-      counts.sessions++;
-      counts.versions[stateVersion] = (counts.versions[stateVersion] ?? 0) + 1;
-      if (state !== undefined) counts.migrated++;
-      if (failure !== undefined) counts.failures.push({ key, reason: failure });
-    }
+    const counts = countsOf(outcomes.filter((it) => it !== undefined));
     const next = hasMore ? sessionOfRow(rows.at(-1)!.key) : undefined;
-    return await term.answer({ ...counts, failed: counts.failures.length, next });
+    return await term.answer({ ...counts, next });
   },
 };
 
+function countsOf(outcomes: readonly Outcome[]) {
+  const counts = emptyCounts();
+  for (const { key, stateVersion, state, failure } of outcomes) {
+    counts.sessions++;
+    counts.versions[stateVersion] = (counts.versions[stateVersion] ?? 0) + 1;
+    if (state !== undefined) counts.migrated++;
+    if (failure !== undefined) counts.failures.push({ key, reason: failure });
+  }
+  return { ...counts, failed: counts.failures.length };
+}
+
+/** Computes a session's new state, and stores nothing. */
 async function convert({ type }: SessionPrimary, key: string, row: Uint8Array): Promise<Outcome> {
   const { stateVersion, state: stored } = decodeRecord(row);
   try {
@@ -82,7 +86,7 @@ async function convert({ type }: SessionPrimary, key: string, row: Uint8Array): 
 }
 
 /** Converts and stores a session under its lock. Returns undefined if it has been deleted. */
-async function store(primary: SessionPrimary, key: string): Promise<Outcome | undefined> {
+async function convertAndStore(primary: SessionPrimary, key: string): Promise<Outcome | undefined> {
   const { type, term, runner } = primary;
   await term.copy.untilRoom(recordRow(key));
   using lock = await lockKey(primary, key).catch(() => undefined);
@@ -97,6 +101,7 @@ async function store(primary: SessionPrimary, key: string): Promise<Outcome | un
   if (state === undefined) return outcome;
   const before = decodeRecord(row);
   const after = { stateVersion: type.stateVersion, state };
+  // The new state may have other unique values. Their claims are held until it is written.
   using claims = new DisposableStack();
   try {
     const call = { deadline: () => lockWaitMs };

@@ -95,32 +95,43 @@ export function* changedRecord(write: Write, stored: Fields): Steps<unknown> {
   if (!isPlain(parsed)) return parsed;
   const known = yield* settled(knownPart(schema, stored));
   const after = { ...withUnknownFields(parsed, stored, known) as Fields };
-  // The untouched fields keep their stored values, unless a schema other than zod's has derived
-  // them.
+
+  // The untouched fields keep their stored values. Only a schema other than zod's can derive one
+  // from a changed field, and then the derived value stays.
   const mayDerive = !isZodSchema(schema);
   for (const name of Object.keys(stored)) {
     if (Object.hasOwn(changes, name) || !Object.hasOwn(after, name)) continue;
-    const isSame = !mayDerive || isDeepStrictEqual(parsed[name], Object(known)[name]);
-    if (isSame) after[name] = stored[name];
+    const isDerived = mayDerive && !isDeepStrictEqual(parsed[name], Object(known)[name]);
+    if (!isDerived) after[name] = stored[name];
   }
-  // The changed fields are replaced as by a `put`. If the function of an update has copied an item
-  // of a list, the copy keeps its unknown fields.
-  const knownToCaller = write.declared?.pick(stored) ?? known;
-  const restoreCopied = (value: unknown, known: unknown): unknown =>
-    hasStrippedFields(whole, value) ? withCopiedFields(whole, value, stored, known) : value;
-  // Parsing has stripped those fields. Put back the ones unknown to the host, then those unknown to
-  // the caller. If the caller has no schema of its own, both parts are one object: one pass will
-  // do.
-  const withHostsUnknown = restoreCopied(parsed, known);
-  const withAllUnknown = knownToCaller === known
-    ? withHostsUnknown
-    : restoreCopied(withHostsUnknown, knownToCaller);
-  const asIfPut = yield* replacedRecord({ ...write, sent: whole }, withAllUnknown, stored);
+
+  // The changed fields get what a `put` of the whole record would store.
+  const wholeWrite = { ...write, sent: whole };
+  const restored = withFieldsOfCopiedItems(wholeWrite, parsed, stored, known);
+  const asIfPut: Fields = Object(yield* replacedRecord(wholeWrite, restored, stored));
   for (const name of Object.keys(changes)) {
-    if (Object.hasOwn(Object(asIfPut), name)) after[name] = Object(asIfPut)[name];
+    if (Object.hasOwn(asIfPut, name)) after[name] = asIfPut[name];
     else delete after[name];
   }
   return after;
+}
+
+/**
+ * The function of an update may copy an item of a stored list. Parsing strips the unknown fields
+ * of that copy, and this puts them back: those unknown to the host, then those unknown to the
+ * caller.
+ */
+function withFieldsOfCopiedItems(
+  { sent, declared }: Write,
+  parsed: unknown,
+  stored: Fields,
+  knownToHost: unknown,
+): unknown {
+  const knownToCaller = declared?.pick(stored) ?? knownToHost;
+  const restore = (value: unknown, known: unknown): unknown =>
+    hasStrippedFields(sent, value) ? withCopiedFields(sent, value, stored, known) : value;
+  const restored = restore(parsed, knownToHost);
+  return knownToCaller === knownToHost ? restored : restore(restored, knownToCaller);
 }
 
 /** Returns a parsed value. @throws `invalid_argument`. */
@@ -180,29 +191,38 @@ function withCallersValues(
   if (parsedByCaller === undefined || isDeepStrictEqual(parsedByCaller, parsed)) return parsed;
   const declared = declaredBy(schema, "input").pick(sent);
   const consumed = new Set(strippedFields(declared, parsed).map((it) => it.name));
-  // Takes one value in three forms: parsed by the host, parsed by the caller, and as it was sent.
-  const merge = (host: unknown, caller: unknown, raw: unknown): unknown => {
-    if (!isPlain(host) || !isPlain(caller)) {
-      const callers = itemsOf(caller);
-      const raws = itemsOf(raw);
-      // The caller's default or normalized value counts unless the host has changed it too.
-      if (raws.length === 0) {
-        return raw === undefined || isDeepStrictEqual(host, raw) ? caller : host;
-      }
-      // The items of a list are merged by position, so only if neither schema has moved them.
-      if (callers.length !== itemsOf(host).length || !isInPlace(host, raws)) return host;
-      return isInPlace(caller, raws)
-        ? mapItems(host, (it, at) => merge(it, callers[at], raws[at]))
-        : caller;
-    }
-    const merged = { ...host };
-    for (const [name, value] of Object.entries(givenFields(caller))) {
-      if (Object.hasOwn(host, name)) merged[name] = merge(host[name], value, Object(raw)[name]);
-      else if (!consumed.has(name)) merged[name] = value;
+  return mergeParsed(parsed, parsedByCaller, sent, consumed);
+}
+
+/** Merges one value, given as the host has parsed it, as the caller has, and as it was sent. */
+function mergeParsed(
+  byHost: unknown,
+  byCaller: unknown,
+  sent: unknown,
+  consumed: ReadonlySet<string>,
+): unknown {
+  if (isPlain(byHost) && isPlain(byCaller)) {
+    const merged = { ...byHost };
+    for (const [name, value] of Object.entries(givenFields(byCaller))) {
+      if (Object.hasOwn(byHost, name)) {
+        merged[name] = mergeParsed(byHost[name], value, Object(sent)[name], consumed);
+      } else if (!consumed.has(name)) merged[name] = value;
     }
     return merged;
-  };
-  return merge(parsed, parsedByCaller, sent);
+  }
+  const sentItems = itemsOf(sent);
+  if (sentItems.length === 0) {
+    // The caller's default or normalized value counts unless the host has changed it too.
+    const isChangedByHost = sent !== undefined && !isDeepStrictEqual(byHost, sent);
+    return isChangedByHost ? byHost : byCaller;
+  }
+  // The items of a list are merged by position, so only if neither schema has moved them.
+  const callersItems = itemsOf(byCaller);
+  if (callersItems.length !== itemsOf(byHost).length || !isInPlace(byHost, sentItems)) {
+    return byHost;
+  }
+  if (!isInPlace(byCaller, sentItems)) return byCaller;
+  return mapItems(byHost, (it, at) => mergeParsed(it, callersItems[at], sentItems[at], consumed));
 }
 
 /** False if a schema has moved the items of a list. */
@@ -228,15 +248,16 @@ function withoutHostsDefaults(
       (it, at) => withoutHostsDefaults(it, items[at], caller.items, host.items),
     );
   }
-  const callers = caller.fieldsOf(value);
-  const hosts = host.fieldsOf(value);
+  const fieldOfCaller = caller.fieldsOf(value);
+  const fieldOfHost = host.fieldsOf(value);
   const kept: Fields = {};
   for (const [name, field] of Object.entries(value)) {
     const given = Object(sent)[name];
-    const ofCaller = callers(name);
-    const ofHost = hosts(name);
-    if (ofCaller && ofHost) kept[name] = withoutHostsDefaults(field, given, ofCaller, ofHost);
-    else if (ofCaller || !ofHost || given !== undefined) kept[name] = field;
+    const ofCaller = fieldOfCaller(name);
+    const ofHost = fieldOfHost(name);
+    const isHostsDefault = ofHost && !ofCaller && given === undefined;
+    if (isHostsDefault) continue;
+    kept[name] = ofCaller && ofHost ? withoutHostsDefaults(field, given, ofCaller, ofHost) : field;
   }
   return kept;
 }

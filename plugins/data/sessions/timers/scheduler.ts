@@ -118,6 +118,12 @@ class NewerInputError extends TypeError {
   readonly isNewerInput = true;
 }
 
+function isNewerInput(error: unknown): boolean {
+  return partsOf(error, "isNewerInput").isNewerInput === true;
+}
+
+type ParsedInput = Awaited<ReturnType<typeof parseValue>>;
+
 /** The scheduler of one shard, on its primary. It has no host timer while no row has a due time. */
 export class Scheduler implements TermPart {
   readonly losses: TimerLosses;
@@ -209,15 +215,15 @@ export class Scheduler implements TermPart {
       if (reading !== undefined) await reading;
       const key = sessionOfRow(row);
       if (key === undefined) this.#expireResult(row);
-      let next = key === undefined ? nothing : await this.#handleSession(key);
-      using slot = next.kind === "isolate"
-        ? await this.#waitAside(suspects.acquire(next.isolation, term.primary.signal))
+      let followUp = key === undefined ? nothing : await this.#handleSession(key);
+      using suspectSlot = followUp.kind === "isolate"
+        ? await this.#waitAside(suspects.acquire(followUp.isolation, term.primary.signal))
         : undefined;
-      if (slot !== undefined) next = await this.#handleSession(key!, slot);
-      if (next.kind === "awaitHandler") await this.#waitAside(next.ended);
-      if (next.kind === "awaitDeletion") await this.#untilMayDelete();
+      if (suspectSlot !== undefined) followUp = await this.#handleSession(key!, suspectSlot);
+      if (followUp.kind === "awaitHandler") await this.#waitAside(followUp.ended);
+      if (followUp.kind === "awaitDeletion") await this.#untilMayDelete();
       // The row stays active until its change is committed, or the next scan would find it again.
-      await term.answer(null);
+      await this.#untilCommitted();
     } catch (error) {
       if (term.isOpen) this.#report(error);
       await this.#host.sleep(retryMs, term.primary.signal).catch(() => {});
@@ -225,6 +231,8 @@ export class Scheduler implements TermPart {
     this.#active.delete(row);
     this.scanAt(overdue);
   }
+
+  readonly #untilCommitted = (): Promise<null> => this.#dependencies.term.answer(null);
 
   /** False while the shard's rule is unknown, or the disk has no room for the history's entries. */
   get #mayDelete(): boolean {
@@ -279,68 +287,77 @@ export class Scheduler implements TermPart {
    * it has the lock, it takes a slot that is free at once, or else starts over.
    */
   async #lockWithSlot(key: string): Promise<Disposable> {
-    const { type, term, timerSlots } = this.#dependencies;
+    const { term, timerSlots } = this.#dependencies;
     await term.locks.acquire(key);
     // Each round begins with the lock and without a slot.
     for (;;) {
       term.locks.release(key);
-      using slot = new DisposableStack();
-      slot.use(await timerSlots.acquire());
-      const first = term.isOpen ? firstTimer(term.recordOf(key)) : undefined;
-      if (first !== undefined) {
-        const method = type.methods.get(first.method);
-        // Handlers pause while the shard moves.
-        if (method !== undefined) await term.handlers.hold(method, Infinity);
-      }
-      const turn = term.locks.acquire(key);
-      if (turn === undefined) return slot.move();
-      const busy = () => new CallError("deadline_exceeded", "the key is busy");
-      const isLocked = term.beforeDeadline(turn, slotGraceMs, busy).then(() => true, () => false);
-      if (await isLocked) return slot.move();
-      slot.dispose();
-      await turn;
-      const free = timerSlots.tryAcquire();
-      if (free !== undefined) return free;
+      using timerSlot = new DisposableStack();
+      timerSlot.use(await timerSlots.acquire());
+      const method = this.#methodOfFirstTimer(key);
+      // Handlers pause while the shard moves.
+      if (method !== undefined) await term.handlers.hold(method, Infinity);
+      const locking = term.locks.acquire(key);
+      const isLocked = locking === undefined || await this.#isWithinGrace(locking);
+      if (isLocked) return timerSlot.move();
+      timerSlot.dispose();
+      await locking;
+      const freeSlot = timerSlots.tryAcquire();
+      if (freeSlot !== undefined) return freeSlot;
     }
   }
 
+  #methodOfFirstTimer(key: string): SessionMethod | undefined {
+    const { type, term } = this.#dependencies;
+    const timer = term.isOpen ? firstTimer(term.recordOf(key)) : undefined;
+    return timer && type.methods.get(timer.method);
+  }
+
+  #isWithinGrace(locking: Promise<unknown>): Promise<boolean> {
+    const { term } = this.#dependencies;
+    const busy = () => new CallError("deadline_exceeded", "the key is busy");
+    return term.beforeDeadline(locking, slotGraceMs, busy).then(() => true, () => false);
+  }
+
   /**
-   * Fires a session's first timer, deletes the session, or corrects its due time.
-   * @param slot the suspect slot, on a second call after the first has returned `isolate`.
+   * Deletes an expired session, corrects its due time, or parks or fires its first timer.
+   * @param suspectSlot is given on a second call, after the first has returned `isolate`.
    */
-  async #handleSession(key: string, slot?: SuspectSlot): Promise<FollowUp> {
+  async #handleSession(key: string, suspectSlot?: SuspectSlot): Promise<FollowUp> {
     const { term, calls: { expiry }, runningTimers } = this.#dependencies;
     using _timerSlot = await this.#lockWithSlot(key);
     try {
       // The commit proves that this node is still the primary, even if its process was paused.
-      await term.answer(null);
+      await this.#untilCommitted();
       const record = this.#mayStart ? term.recordOf(key) : undefined;
       if (record === undefined) return nothing;
       const time = this.#host.wallTime();
       const timer = firstTimer(record);
       this.losses.noteParked(key, record.timers);
-      const isExpired = expiry.lifetime.deletionOf(record) <= time;
-      if (timer !== undefined && isDue(timer, time) && !isExpired) {
-        if (mustPark(timer)) {
-          this.losses.park(key, timer);
-          return nothing;
-        }
-        const isolation = isolationOf(lossesOf(timer)?.count);
-        const lacksSlot = isolation !== undefined && isolation !== slot?.isolation;
-        if (lacksSlot) return { kind: "isolate", isolation };
-        const committed = () => term.answer(null);
-        if (this.losses.mustRecord(timer)) {
-          const fire = () => this.#fireRecorded(key, record, timer, slot);
-          return await runningTimers.track(fire, committed);
-        }
-        await runningTimers.track(() => this.#fire(key, record, timer), committed);
-      } else if (isExpired) {
+
+      if (expiry.lifetime.deletionOf(record) <= time) {
         if (!this.#mayDelete) return { kind: "awaitDeletion" };
         expiry.delete(key, record);
-      } else {
+        return nothing;
+      }
+      if (timer === undefined || !isDue(timer, time)) {
         // The due time is out of date, for example because `expireAfter` has been raised.
         term.append({ time, rows: [expiry.reschedule(key, record)] });
+        return nothing;
       }
+      if (mustPark(timer)) {
+        this.losses.park(key, timer);
+        return nothing;
+      }
+      const isolation = isolationOf(lossesOf(timer)?.count);
+      if (isolation !== undefined && isolation !== suspectSlot?.isolation) {
+        return { kind: "isolate", isolation };
+      }
+      if (this.losses.mustRecord(timer)) {
+        const fire = () => this.#fireRecorded(key, record, timer, suspectSlot);
+        return await runningTimers.track(fire, this.#untilCommitted);
+      }
+      await runningTimers.track(() => this.#fire(key, record, timer), this.#untilCommitted);
       return nothing;
     } finally {
       term.locks.release(key);
@@ -357,7 +374,7 @@ export class Scheduler implements TermPart {
     key: string,
     record: SessionRecord,
     timer: StoredTimer,
-    slot: SuspectSlot | undefined,
+    suspectSlot: SuspectSlot | undefined,
   ): Promise<FollowUp> {
     const { losses } = this;
     let unfinished: Promise<unknown> | undefined;
@@ -371,9 +388,9 @@ export class Scheduler implements TermPart {
     try {
       await losses.recordStart(key, timer, "running");
       if (!this.#dependencies.term.isActive) return nothing;
-      const firing = slot === undefined
+      const firing = suspectSlot === undefined
         ? fire()
-        : slot.run(losses.suspectOf(key, timer, () => isRunning), fire);
+        : suspectSlot.run(losses.suspectOf(key, timer, () => isRunning), fire);
       hasOutcome = await firing === "stored";
     } finally {
       isRunning = false;
@@ -386,42 +403,28 @@ export class Scheduler implements TermPart {
 
   /**
    * Runs a timer's handler, and stores its changes or the timer's retry. The run is abandoned if
-   * this node stops being the primary. If newer code has set the timer, and this host cannot read
-   * it, the shard moves to a newer host.
+   * this node stops being the primary.
+   * @param onAsync gets the handler's promise, which may outlast the run after a timeout.
    */
   async #fire(
     key: string,
     record: SessionRecord,
-    stored: StoredTimer,
+    storedTimer: StoredTimer,
     onAsync?: (handler: Promise<unknown>) => void,
   ): Promise<"stored" | "abandoned"> {
-    const { type, term, calls, counters, log } = this.#dependencies;
-    const timer = withLosses(stored, undefined);
-    const { name, method: methodName } = timer;
-    const method = type.methods.get(methodName);
-    const others = record.timers.filter((it) => it !== stored);
+    const { type, term, calls, counters } = this.#dependencies;
+    // Whatever the outcome, this run has not crashed the node, so the timer's losses are cleared.
+    const timer = withLosses(storedTimer, undefined);
+    const others = record.timers.filter((it) => it !== storedTimer);
+    const method = type.methods.get(timer.method);
     try {
-      if (method === undefined) throw new TypeError(`${type.name} has no method "${methodName}"`);
+      if (method === undefined) throw new TypeError(`${type.name} has no method "${timer.method}"`);
       const sent = decode(timer.input);
-      const { retiredFields } = type.definition;
-      const reader = { schema: method.input, method: method.name, retiredFields };
-      const lostField = lostFieldReason(reader, sent, timer.origin?.sentFields);
-      if (lostField !== undefined) {
-        throw new NewerInputError(`the input cannot be read: ${lostField}`);
-      }
-      const parsing = Promise.resolve(parseValue(method.input, sent));
-      const parsed = await term.beforeDeadline(parsing, defaultTimeoutMs, () => {
-        return new CallError("deadline_exceeded", "the schema of the input did not answer");
-      });
+      const parsed = await this.#parseInput(timer, method, sent);
       if (!term.isOpen) return "abandoned";
       const input = this.#checkedInput(timer, parsed);
-      const subject = `${type.name}/${method.name}`;
-      const where = { type: type.name, key, timer: name };
-      logDroppedFields(
-        log,
-        { kind: "timer", subject, stored: sent, parsed: input, retiredFields },
-        where,
-      );
+      this.#logDroppedFields(key, timer, method, sent, input);
+
       const effects = new Effects([...others, ...afterSuccess(timer, this.#host.wallTime())]);
       const call = this.#contextOf(method);
       const keepsExpiry = isRepeating(timer);
@@ -432,10 +435,10 @@ export class Scheduler implements TermPart {
     } catch (error) {
       // A handler that was given up for a move has not failed.
       if (!term.isOpen) return "abandoned";
-      const needsNewerHost = method === undefined || type.isNewer(record) ||
-        partsOf(error, "isNewerInput").isNewerInput === true;
+      // If newer code has set the timer, and this host cannot read it, the shard moves.
+      const needsNewerHost = method === undefined || type.isNewer(record) || isNewerInput(error);
       if (needsNewerHost && term.primary.requestNewerHost()) {
-        throw new TypeError(`timer "${name}" waits for its shard to move to a newer host`);
+        throw new TypeError(`timer "${timer.name}" waits for its shard to move to a newer host`);
       }
       const time = this.#host.wallTime();
       // A failure that is not the handler's fault does not count towards the timer's attempts.
@@ -446,8 +449,34 @@ export class Scheduler implements TermPart {
     return "stored";
   }
 
+  /** @throws `NewerInputError` if the method's schema lacks a field that the input needs. */
+  #parseInput(timer: StoredTimer, method: SessionMethod, sent: unknown): Promise<ParsedInput> {
+    const { type: { definition: { retiredFields } }, term } = this.#dependencies;
+    const reader = { schema: method.input, method: method.name, retiredFields };
+    const reason = lostFieldReason(reader, sent, timer.origin?.sentFields);
+    if (reason !== undefined) throw new NewerInputError(`the input cannot be read: ${reason}`);
+    const parsing = Promise.resolve(parseValue(method.input, sent));
+    return term.beforeDeadline(parsing, defaultTimeoutMs, () => {
+      return new CallError("deadline_exceeded", "the schema of the input did not answer");
+    });
+  }
+
+  #logDroppedFields(
+    key: string,
+    timer: StoredTimer,
+    method: SessionMethod,
+    stored: unknown,
+    parsed: unknown,
+  ): void {
+    const { type, log } = this.#dependencies;
+    const { retiredFields } = type.definition;
+    const subject = `${type.name}/${method.name}`;
+    const where = { type: type.name, key, timer: timer.name };
+    logDroppedFields(log, { kind: "timer", subject, stored, parsed, retiredFields }, where);
+  }
+
   /** Returns a timer's parsed input, unless it is invalid or has lost fields of newer code. */
-  #checkedInput(timer: StoredTimer, parsed: Awaited<ReturnType<typeof parseValue>>): unknown {
+  #checkedInput(timer: StoredTimer, parsed: ParsedInput): unknown {
     const { type } = this.#dependencies;
     const { version = 0, strippedFields: strippedCount, sentFields } = timer.origin ?? {};
     const isFromNewer = version > type.definition.version;
