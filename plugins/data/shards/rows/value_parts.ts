@@ -10,6 +10,8 @@ import { joinBytes } from "@mycnet/protocols/bytes";
 
 /** The length of the sample by which unchanged bytes are found between two changes. */
 const anchorBytes = 32;
+/** A shorter change is sent whole, since a search would save too little. */
+const minSearchedBytes = 4 * anchorBytes;
 /** Bounds the CPU time for a value that has changed throughout. */
 const maxSearches = 32;
 
@@ -40,7 +42,7 @@ export function partsOf(base: Uint8Array, value: Uint8Array): Part[] {
       to--;
     }
     if (start > baseStart) parts.push([baseStart, start]);
-    const anchor = to - from < 4 * anchorBytes ? undefined : findAnchor(start, end, from, to);
+    const anchor = to - from < minSearchedBytes ? undefined : findAnchor(start, end, from, to);
     if (anchor !== undefined) {
       compare(start, anchor.inBase, from, anchor.inValue);
       compare(anchor.inBase, end, anchor.inValue, to);

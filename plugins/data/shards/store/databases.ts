@@ -59,12 +59,12 @@ export interface CopySource extends AsyncDisposable {
 
 /** Opens no database until the first type is added, and frees the space of deleted rows. */
 export class ShardDatabases implements AsyncDisposable {
-  readonly #node: DatabaseDependencies;
+  readonly #dependencies: DatabaseDependencies;
   readonly #budget: RowBudget;
-  readonly #shrinker: Shrinker;
+  readonly #diskShrinker: Shrinker;
   /** A separate shrinker, so that changes in memory do not keep the disk from counting as idle. */
   readonly #memoryShrinker: Shrinker;
-  readonly #durable = new Set<StoredType>();
+  readonly #durableTypes = new Set<StoredType>();
   /** The database of each memory-only type. */
   readonly #memoryFiles = new Map<StoredType, MemoryFile>();
   /** The database of durable types, once it is open. */
@@ -74,11 +74,12 @@ export class ShardDatabases implements AsyncDisposable {
   #rewrite: KeyRewrite | undefined;
   readonly #stopping = new AbortController();
 
-  constructor(node: DatabaseDependencies) {
-    this.#node = node;
-    this.#budget = RowBudget.within(node.memoryLimitBytes);
-    this.#shrinker = new Shrinker(node.host, (isIdle) => this.#shrinkDisk(isIdle));
-    this.#memoryShrinker = new Shrinker(node.host, (isIdle) => this.#shrinkMemory(isIdle));
+  constructor(dependencies: DatabaseDependencies) {
+    const { host, memoryLimitBytes } = dependencies;
+    this.#dependencies = dependencies;
+    this.#budget = RowBudget.within(memoryLimitBytes);
+    this.#diskShrinker = new Shrinker(host, (isIdle) => this.#shrinkDisk(isIdle));
+    this.#memoryShrinker = new Shrinker(host, (isIdle) => this.#shrinkMemory(isIdle));
   }
 
   /** The size of `sessions.db` and its write-ahead log in bytes, or 0 if it is not open. */
@@ -88,7 +89,7 @@ export class ShardDatabases implements AsyncDisposable {
 
   /** The size of the rows in in-memory databases, in bytes. */
   get memoryBytes(): number {
-    return this.#inMemory.reduce((sum, it) => sum + it.liveBytes, 0);
+    return this.#memoryDatabases.reduce((sum, it) => sum + it.liveBytes, 0);
   }
 
   /** The number of shards that the conversion of `sessions.db` has still to do. */
@@ -118,31 +119,29 @@ export class ShardDatabases implements AsyncDisposable {
 
   /** Registers a type, and returns the source of its copies. */
   add(type: StoredType): CopySource {
-    const { host } = this.#node;
+    const { host } = this.#dependencies;
     const memoryFile = type.isInMemory
       ? new MemoryFile(this.#budget.bytes, () => type.reopen())
       : undefined;
     const current = memoryFile ? () => memoryFile.current() : this.#openDurable();
-    const changed = memoryFile || this.#standIn
-      ? this.#memoryShrinker.changed
-      : this.#shrinker.changed;
-    if (memoryFile === undefined) this.#durable.add(type);
+    // Undefined if the rows are in memory: in the type's own database, or in the stand-in.
+    const diskFile = memoryFile ? undefined : this.#file;
+    const { changed } = diskFile ? this.#diskShrinker : this.#memoryShrinker;
+    if (memoryFile === undefined) this.#durableTypes.add(type);
     else this.#memoryFiles.set(type, memoryFile);
     return {
       open: async (name, shard) => {
-        const file = memoryFile === undefined ? this.#file : undefined;
-        const database = await file?.whenConverted(type.stopping) ?? current();
-        if (file !== undefined) await this.#whenRewritten(database);
+        const database = await diskFile?.whenConverted(type.stopping) ?? current();
+        if (diskFile !== undefined) await this.#whenRewritten(database);
         const stored = new DecryptedRows(database, name, shard);
         if (type.isReadByKey) stored.expectReadsByKey();
         return new ShardCopy(stored, await stored.open(), host, this.#budget, changed);
       },
       release: async (name) => {
-        if (memoryFile === undefined && this.#standIn === undefined) return;
-        await eraseIn(current(), (it) => it === name, changed);
+        if (diskFile === undefined) await eraseIn(current(), (it) => it === name, changed);
       },
       [Symbol.asyncDispose]: async () => {
-        this.#durable.delete(type);
+        this.#durableTypes.delete(type);
         this.#memoryFiles.delete(type);
         await memoryFile?.[Symbol.asyncDispose]();
       },
@@ -151,14 +150,16 @@ export class ShardDatabases implements AsyncDisposable {
 
   /** Brings the file under the current state key, also if the program hosts none of its types. */
   async rewrite(): Promise<void> {
-    if (configuredKeys().keys.length === 0 || !this.#node.databases.exists(fileName)) return;
+    if (configuredKeys().keys.length === 0 || !this.#dependencies.databases.exists(fileName)) {
+      return;
+    }
     this.#openDurable();
     await this.#whenRewritten(await this.#file!.whenConverted(this.#stopping.signal));
   }
 
   /** Deletes the durable copies that are stored under some names. */
   async erase(isErased: (name: string) => boolean): Promise<void> {
-    const { databases } = this.#node;
+    const { databases } = this.#dependencies;
     const isOpen = this.#file !== undefined || this.#standIn !== undefined;
     if (!isOpen && !databases.exists(fileName)) return;
     const current = this.#openDurable();
@@ -168,13 +169,13 @@ export class ShardDatabases implements AsyncDisposable {
     if (conversion?.isDone === false) return await conversion.erase(isErased);
     const database = current();
     if (this.#file) await this.#whenRewritten(database); // A rewrite would write the rows back.
-    await eraseIn(database, isErased, this.#shrinker.changed);
+    await eraseIn(database, isErased, this.#diskShrinker.changed);
   }
 
   /** Ends the work in the background, before the types close their copies. */
   stopShrinking(): void {
     this.#stopping.abort();
-    this.#shrinker[Symbol.dispose]();
+    this.#diskShrinker[Symbol.dispose]();
     this.#memoryShrinker[Symbol.dispose]();
   }
 
@@ -188,7 +189,7 @@ export class ShardDatabases implements AsyncDisposable {
    * database.
    */
   #openDurable(): () => ShardDatabase {
-    const { host, databases } = this.#node;
+    const { host, databases } = this.#dependencies;
     // The first choice between the two is final.
     const reason = this.#file ? undefined : this.whyNoDisk ?? databases.unavailable;
     if (reason !== undefined) {
@@ -200,11 +201,11 @@ export class ShardDatabases implements AsyncDisposable {
       host,
       databases,
       cacheBytes: this.#budget.cacheBytes,
-      converted: this.#shrinker.changed,
-      release: () => Promise.allSettled([...this.#durable].map((it) => it.reopen())),
+      converted: this.#diskShrinker.changed,
+      release: () => Promise.allSettled([...this.#durableTypes].map((it) => it.reopen())),
     });
     const file = this.#file;
-    this.#shrinker.changed(); // An earlier process may have left free space.
+    this.#diskShrinker.changed(); // An earlier process may have left free space.
     return () => file.current();
   }
 
@@ -213,7 +214,11 @@ export class ShardDatabases implements AsyncDisposable {
    */
   #whenRewritten(database: ShardDatabase): Promise<void> {
     if (this.#rewrite?.database !== database) {
-      this.#rewrite = new KeyRewrite(database, this.#node.host.log, this.#node.databases);
+      this.#rewrite = new KeyRewrite(
+        database,
+        this.#dependencies.host.log,
+        this.#dependencies.databases,
+      );
     }
     return this.#rewrite.ended;
   }
@@ -223,11 +228,11 @@ export class ShardDatabases implements AsyncDisposable {
     if (this.#file?.problem !== undefined || !this.#file?.conversion?.isDone) return;
     const database = this.#file.current();
     await this.#whenRewritten(database); // The rewrite needs the file to itself.
-    for (const type of this.#durable) await type.flushDeletions();
+    for (const type of this.#durableTypes) await type.flushDeletions();
     try {
-      const isThorough = isIdle || isNearReserve(this.#node.databases);
-      const hasMore = await compact(database, this.#node.host, isThorough);
-      if (hasMore && isIdle) this.#shrinker.changed();
+      const isThorough = isIdle || isNearReserve(this.#dependencies.databases);
+      const hasMore = await compact(database, this.#dependencies.host, isThorough);
+      if (hasMore && isIdle) this.#diskShrinker.changed();
     } finally {
       await database.file.shrink?.(isIdle); // On a full disk, this may make room for the merges.
     }
@@ -235,7 +240,7 @@ export class ShardDatabases implements AsyncDisposable {
 
   async #shrinkMemory(isIdle: boolean): Promise<void> {
     if (this.#standIn !== undefined) {
-      await this.#freeDeletedRows(this.#standIn.database, this.#durable, isIdle);
+      await this.#freeDeletedRows(this.#standIn.database, this.#durableTypes, isIdle);
     }
     for (const [type, file] of this.#memoryFiles) {
       await this.#freeDeletedRows(file.current(), [type], isIdle);
@@ -249,15 +254,15 @@ export class ShardDatabases implements AsyncDisposable {
     isIdle: boolean,
   ): Promise<void> {
     for (const type of types) await type.flushDeletions();
-    const hasMore = await compact(database, this.#node.host, isIdle);
+    const hasMore = await compact(database, this.#dependencies.host, isIdle);
     if (hasMore && isIdle) this.#memoryShrinker.changed();
-    while (this.#inMemory.includes(database) && database.releasePages()) {
-      await this.#node.host.sleep(1);
+    while (this.#memoryDatabases.includes(database) && database.releasePages()) {
+      await this.#dependencies.host.sleep(1);
     }
   }
 
   /** The open in-memory databases. */
-  get #inMemory(): ShardDatabase[] {
+  get #memoryDatabases(): ShardDatabase[] {
     if (this.#stopping.signal.aborted) return [];
     const databases = Array.from(this.#memoryFiles.values(), (it) => it.current());
     return this.#standIn === undefined ? databases : [...databases, this.#standIn.database];

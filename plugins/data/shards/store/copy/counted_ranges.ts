@@ -43,13 +43,13 @@ export interface PartialCount {
 
 /** The known ranges of one copy. */
 export class CountedRanges {
-  readonly #rows: CountableRows;
+  readonly #copy: CountableRows;
   /** By group, least recently counted first. A group's ranges are in order, and do not overlap. */
   readonly #groups = new Map<string, CountedRange[]>();
   #rangeCount = 0;
 
-  constructor(rows: CountableRows) {
-    this.#rows = rows;
+  constructor(copy: CountableRows) {
+    this.#copy = copy;
   }
 
   /** Call this for each row that is written or deleted. */
@@ -71,52 +71,52 @@ export class CountedRanges {
     this.#rangeCount = 0;
   }
 
-  /**
-   * Counts the rows of a range within a group. It walks from the start: it jumps over a cached
-   * range that begins exactly at its position, and reads and caches the gaps. It stops after
-   * `maxReads`.
-   */
-  count(group: string, { after: start, before }: RowRange): PartialCount {
+  /** Counts the first rows of a range within a group. */
+  count(group: string, range: RowRange): PartialCount {
     const ranges = this.#groups.get(group) ?? [];
-    let at = placeOf(ranges, start);
-    let after = start;
-    let rows = 0;
     this.#groups.delete(group); // It is added again as the most recent group.
     try {
-      let reads = 0;
-      while (reads < maxReads) {
-        // A range that starts too early or ends too late is of no use.
-        while (at < ranges.length && isBelow(ranges[at].after, after)) at++;
-        const endsInTime = at < ranges.length && isBelow(ranges[at].last, before);
-        const next = endsInTime ? ranges[at] : undefined;
-        if (next?.after === after) {
-          rows += next.rows;
-          after = next.last;
-          continue;
-        }
-        // Read up to the next cached range, or else to the end.
-        const read = next === undefined
-          ? this.#countFirstRows({ after, before })
-          : this.#readThrough(after, next.after);
-        reads++;
-        rows += read.rows;
-        if (read.last === undefined) {
-          this.#rememberEnd(ranges, at, { after, before }, read.rows);
-          return { rows, last: undefined };
-        }
-        this.#remember(ranges, at, { after, last: read.last, rows: read.rows });
-        after = read.last;
-      }
-      return { rows, last: after };
+      return this.#walk(ranges, range);
     } finally {
       if (ranges.length > 0) this.#groups.set(group, ranges);
     }
   }
 
+  /** Jumps over the cached ranges, and reads and caches the gaps. It stops after `maxReads`. */
+  #walk(ranges: CountedRange[], { after: start, before }: RowRange): PartialCount {
+    let at = placeOf(ranges, start);
+    let after = start;
+    let rows = 0;
+    let reads = 0;
+    while (reads < maxReads) {
+      // A cached range that starts too early or ends too late is of no use.
+      while (at < ranges.length && isBelow(ranges[at].after, after)) at++;
+      const endsInTime = at < ranges.length && isBelow(ranges[at].last, before);
+      const cached = endsInTime ? ranges[at] : undefined;
+      if (cached?.after === after) {
+        rows += cached.rows;
+        after = cached.last;
+        continue;
+      }
+      const gap = cached === undefined
+        ? this.#countFirstRows({ after, before })
+        : this.#countThrough(after, cached.after);
+      reads++;
+      rows += gap.rows;
+      if (gap.last === undefined) {
+        this.#rememberEnd(ranges, at, { after, before }, gap.rows);
+        return { rows, last: undefined };
+      }
+      this.#remember(ranges, at, { after, last: gap.last, rows: gap.rows });
+      after = gap.last;
+    }
+    return { rows, last: after };
+  }
+
   /** Counts the first `rangeRows` rows of a range. */
   #countFirstRows(range: RowRange): PartialCount {
     let rows = 0;
-    for (const row of this.#rows.scan(range)) {
+    for (const row of this.#copy.scan(range)) {
       rows++;
       if (rows === rangeRows) return { rows, last: row.key };
     }
@@ -124,17 +124,17 @@ export class CountedRanges {
   }
 
   /** Like `#countFirstRows`, for the keys after `after` up to and including `last`. */
-  #readThrough(after: string, last: string): PartialCount {
+  #countThrough(after: string, last: string): PartialCount {
     const read = this.#countFirstRows({ after, before: last });
     if (read.last !== undefined) return read;
-    return { rows: read.rows + (this.#rows.has(last) ? 1 : 0), last };
+    return { rows: read.rows + (this.#copy.has(last) ? 1 : 0), last };
   }
 
   /** Caches the tail of a count, which has fewer rows than a full range. */
   #rememberEnd(ranges: CountedRange[], at: number, range: RowRange, rows: number): void {
     if (rows < minRangeRows) return;
     const { after } = range;
-    const [lastKey] = Iterator.from(this.#rows.scan(range, true)).map((it) => it.key);
+    const [lastKey] = Iterator.from(this.#copy.scan(range, true)).map((it) => it.key);
     this.#remember(ranges, at, { after, last: lastKey, rows });
   }
 

@@ -83,6 +83,8 @@ const maxBacklogBytes = 4 * backlogBytes;
 
 /** The stored sequence number while the stored rows are only part of a snapshot. */
 const partOfSnapshot = -1;
+/** Makes `checkpoint` store the rows as of the last applied entry. */
+const lastApplied = 0;
 
 /** The rows that are due, and the time at which the next one is. */
 export interface DueRows {
@@ -110,7 +112,7 @@ export class ShardCopy implements Disposable {
   readonly #stored: DecryptedRows;
   readonly #host: Pick<Host, "now" | "after">;
   readonly #budget: RowBudget;
-  readonly #changed: (() => void) | undefined;
+  readonly #onChange: (() => void) | undefined;
   /** What the host's budget may ask this copy to free when memory is short. */
   readonly #buffers: readonly RowBuffer[] = [
     { size: () => this.#deferred.bytes, release: () => this.catchUp() },
@@ -157,7 +159,7 @@ export class ShardCopy implements Disposable {
     budget: RowBudget,
     changed?: () => void,
   ) {
-    this.#changed = changed;
+    this.#onChange = changed;
     this.#stored = stored;
     this.#host = host;
     this.#budget = budget;
@@ -255,7 +257,7 @@ export class ShardCopy implements Disposable {
    */
   prefetch(key: string): Promise<void> | undefined {
     this.#isInUse = true;
-    if (this.#dirty.has(key) || this.#flushing?.has(key) || this.#storedIsStale) return undefined;
+    if (this.#isUnwritten(key) || this.#storedIsStale) return undefined;
     return this.#cached.prefetch(key);
   }
 
@@ -316,7 +318,7 @@ export class ShardCopy implements Disposable {
 
   /** Stores all rows, and then counts those of a range, or their bytes, in parts. */
   async *totals(of: "count" | "size", range: RowRange): AsyncGenerator<number> {
-    await this.checkpoint(0);
+    await this.checkpoint(lastApplied);
     if (!this.#storedIsStale) yield* this.#stored.totals(of, range);
   }
 
@@ -347,7 +349,7 @@ export class ShardCopy implements Disposable {
       this.receipts.expire(time);
     }
     this.applied = sequence;
-    this.#changed?.();
+    this.#onChange?.();
     this.#flushOrFailIfFull();
   }
 
@@ -370,7 +372,7 @@ export class ShardCopy implements Disposable {
     this.#invalidateDerived();
     this.#replayBytes += block.length;
     this.applied = sequence;
-    this.#changed?.();
+    this.#onChange?.();
     this.#budget.grew(block.length);
     this.#flushOrFailIfFull();
   }
@@ -383,7 +385,7 @@ export class ShardCopy implements Disposable {
     const isDeferred = this.#deferred.add(entry);
     if (!isDeferred) return this.apply(this.decode(entry, sequence), sequence);
     this.applied = sequence;
-    this.#changed?.();
+    this.#onChange?.();
     this.#budget.grew(this.#deferred.bytes - before);
   }
 
@@ -430,13 +432,13 @@ export class ShardCopy implements Disposable {
 
   /** Starts a flush, unless one is in progress or has just failed. */
   flushSoon(): void {
-    if (this.#mayFlush) this.checkpoint(0).catch(() => {}); // It is reported as `problem`.
+    if (this.#mayFlush) this.checkpoint(lastApplied).catch(() => {}); // `problem` reports it.
   }
 
   /** Flushes if rows were deleted. They take little memory, so the budget might never do that. */
   async flushDeletions(): Promise<void> {
     this.catchUp();
-    if (this.#dirty.hasDeletions) await this.checkpoint(0);
+    if (this.#dirty.hasDeletions) await this.checkpoint(lastApplied);
   }
 
   /** True if the last flush has failed, or the current one hangs. */
@@ -485,7 +487,7 @@ export class ShardCopy implements Disposable {
   async *snapshot(advance: () => void): AsyncGenerator<Uint8Array> {
     using snapshot = new Snapshot({
       stored: this.#storedIsStale ? undefined : this.#stored,
-      isUnwritten: (key) => this.#dirty.has(key) || this.#flushing?.has(key) === true,
+      isUnwritten: (key) => this.#isUnwritten(key),
       receipts: () => {
         this.catchUp();
         return this.receipts.save();
@@ -511,7 +513,8 @@ export class ShardCopy implements Disposable {
     }
     for (const row of decodeChange(body).rows) this.#put(row);
     // The snapshot must not arrive faster than it is written.
-    await (this.#dirty.bytes >= this.#budget.bytes ? this.checkpoint(0) : this.#lastFlush);
+    const isFull = this.#dirty.bytes >= this.#budget.bytes;
+    await (isFull ? this.checkpoint(lastApplied) : this.#lastFlush);
   }
 
   /** Returns up to `limit` rows that are due at `time`, leaving out those in `skip`. */
@@ -536,7 +539,7 @@ export class ShardCopy implements Disposable {
       for (const { key, due } of rows.slice(seen)) {
         // A row without a key ends the read early. No unread row is due before its time.
         if (key === undefined) return { keys, next: Math.min(next, due) };
-        if (!this.#dirty.has(key) && !this.#flushing?.has(key)) consider(key, due);
+        if (!this.#isUnwritten(key)) consider(key, due);
       }
       seen = rows.length;
       const hasSeenAll = seen < count;
@@ -546,6 +549,10 @@ export class ShardCopy implements Disposable {
       if (isFull || hasFoundNext) break;
     }
     return { keys, next };
+  }
+
+  #isUnwritten(key: string): boolean {
+    return this.#dirty.has(key) || this.#flushing?.has(key) === true;
   }
 
   #unwritten(key: string): Row | undefined {
@@ -642,7 +649,7 @@ export class ShardCopy implements Disposable {
       throw error;
     } finally {
       this.#flushing = undefined;
-      this.#changed?.();
+      this.#onChange?.();
     }
   }
 }

@@ -107,7 +107,7 @@ export class DiskFile implements AsyncDisposable {
    * Alternates between watching for damage and repairing it. A file may be damaged at the start.
    */
   async #run(): Promise<void> {
-    const { host, release } = this.#dependencies;
+    const { release } = this.#dependencies;
     const { signal } = this.#stopped;
     while (!signal.aborted) {
       if (this.problem === undefined) {
@@ -116,21 +116,26 @@ export class DiskFile implements AsyncDisposable {
         this.problem = textOf(this.#database!.damage.reason);
         await release();
       }
-      const damage = this.problem;
-      let failures = 0;
-      do {
-        try {
-          await this.#repair(damage);
-        } catch (error) {
-          if (signal.aborted) return;
-          this.#reportFailedRepair(damage, error);
-        }
-        const isRepaired = this.problem === undefined;
-        if (isRepaired) break;
-        failures++;
-        await backOff(host, retries, failures, signal);
-      } while (!signal.aborted);
+      await this.#repairWithRetries(this.problem);
     }
+  }
+
+  /** Returns once a new file is open, or this one is disposed. */
+  async #repairWithRetries(damage: string): Promise<void> {
+    const { signal } = this.#stopped;
+    let failures = 0;
+    do {
+      try {
+        await this.#repair(damage);
+      } catch (error) {
+        if (signal.aborted) return;
+        this.#reportFailedRepair(damage, error);
+      }
+      const isRepaired = this.problem === undefined;
+      if (isRepaired) return;
+      failures++;
+      await backOff(this.#dependencies.host, retries, failures, signal);
+    } while (!signal.aborted);
   }
 
   #reportFailedRepair(damage: string, error: unknown): void {
@@ -154,7 +159,7 @@ export class DiskFile implements AsyncDisposable {
 
   /** Replaces the file by one with its intact rows. A crash at any point leaves one of the two. */
   async #repair(damage: string): Promise<void> {
-    const { host, databases, cacheBytes } = this.#dependencies;
+    const { host, databases } = this.#dependencies;
     if (databases.rename === undefined || databases.remove === undefined) {
       throw new MycnetError("unavailable", `the databases plugin cannot replace ${fileName}`, {
         remedy: "Stop the node, move the file away and start the node again.",
@@ -168,14 +173,7 @@ export class DiskFile implements AsyncDisposable {
     let shards: string[] | "all" = "all";
     if (this.#database !== undefined) {
       for (const name of [rebuiltName, damagedName]) databases.remove(name);
-      try {
-        await using rebuilt = openOnDisk(databases, rebuiltName, cacheBytes);
-        const salvageInto = this.conversion!.isDone ? salvage : salvageUnconverted;
-        shards = await salvageInto(this.#database, rebuilt, this.#stopped.signal);
-      } catch (error) {
-        databases.remove(rebuiltName); // The disk may be full.
-        throw error;
-      }
+      shards = await this.#rebuild(this.#database);
       await this.#database[Symbol.asyncDispose]();
       this.#database = undefined;
     }
@@ -184,5 +182,18 @@ export class DiskFile implements AsyncDisposable {
     this.#open();
     const fields = { damage, kept: damagedName, shards };
     host.log.error("Replaced the damaged session database. Damaged shards are rebuilt.", fields);
+  }
+
+  /** Copies the intact rows to the file `rebuiltName`. Returns the damaged shards. */
+  async #rebuild(damaged: ShardDatabase): Promise<string[] | "all"> {
+    const { databases, cacheBytes } = this.#dependencies;
+    try {
+      await using rebuilt = openOnDisk(databases, rebuiltName, cacheBytes);
+      const salvageInto = this.conversion!.isDone ? salvage : salvageUnconverted;
+      return await salvageInto(damaged, rebuilt, this.#stopped.signal);
+    } catch (error) {
+      databases.remove!(rebuiltName); // The disk may be full.
+      throw error;
+    }
   }
 }

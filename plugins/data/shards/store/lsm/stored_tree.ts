@@ -126,21 +126,23 @@ export class StoredTree {
    * Counts a range's rows, or their bytes, in its first partition. Returns undefined at its end.
    */
   async total(of: "count" | "size", range: RowRange): Promise<RowTotal | undefined> {
-    const { after, before } = range;
-    const partition = this.#partitionAfter(after);
+    const partition = this.#partitionAfter(range.after);
     if (partition === undefined || isBeyond(partition, range)) return undefined;
-    const readTotal = async (): Promise<number> => {
-      const end = keyBytes(before);
-      let total = 0;
-      await this.#visitPartitionAfter(after, (row) => {
-        if (row.compareKey(end) < 0) total += of === "count" ? 1 : row.end - row.keyStart;
-      });
-      return total;
-    };
-    const total = of === "count" && isWithin(partition, range)
-      ? await countRows(partition, { countAll: readTotal, writesIn: (it) => this.#writesIn(it) })
-      : await readTotal();
+    const countAll = () => this.#totalByReading(of, range);
+    const countsWholePartition = of === "count" && isWithin(partition, range);
+    const total = countsWholePartition
+      ? await countRows(partition, { countAll, writesIn: (it) => this.#writesIn(it) })
+      : await countAll();
     return { total, last: lastKeyOf(partition)! };
+  }
+
+  async #totalByReading(of: "count" | "size", { after, before }: RowRange): Promise<number> {
+    const end = keyBytes(before);
+    let total = 0;
+    await this.#visitPartitionAfter(after, (row) => {
+      if (row.compareKey(end) < 0) total += of === "count" ? 1 : row.end - row.keyStart;
+    });
+    return total;
   }
 
   /** Checks the first partition that has rows after a key, and returns its size. */

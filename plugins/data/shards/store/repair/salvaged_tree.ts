@@ -33,11 +33,18 @@ interface Source {
 
 /** What could be read of a source. */
 interface Remains {
-  readonly writes: StoredWrite[];
-  /** The keys of damaged rows. */
-  readonly lost: string[];
+  readonly intactRows: StoredWrite[];
+  readonly damagedKeys: string[];
   /** False if rows are missing whose keys are unknown. */
   knowsAllKeys: boolean;
+}
+
+/** What the sources so far have lost. It becomes the notes for the operator. */
+interface Losses {
+  /** The keys whose newest version is unreadable, and `unnamedRows` if some keys are unknown. */
+  readonly keys: Set<string>;
+  /** The ranges in which an older version of a row may have stayed. */
+  readonly outdated: RowRange[];
 }
 
 /** Adds what is readable of a shard's tree to `target`, with a note of each unreadable row. */
@@ -48,32 +55,45 @@ export async function salvageTree(
   signal: AbortSignal,
 ): Promise<void> {
   const { sources, isComplete } = sourcesOf(store, name);
-  const lost = new Set<string>(isComplete ? [] : [unnamedRows]);
-  // An SSTable that has vanished with its summary may have had any key.
-  const outdated: RowRange[] = isComplete ? [] : [allRows];
+  const losses: Losses = { keys: new Set(), outdated: [] };
+  if (!isComplete) {
+    // An SSTable that has vanished with its summary may have had any key.
+    losses.keys.add(unnamedRows);
+    losses.outdated.push(allRows);
+  }
   for (const source of sources) {
     signal.throwIfAborted();
-    const remains = remainsOf(store, source);
-    if (!remains.knowsAllKeys) lost.add(unnamedRows);
-    const replaced = remains.knowsAllKeys ? [] : replacedKeys(source.sstable, target, outdated);
-    // First delete the keys whose newest version is unreadable. An intact row of this source then
-    // overrides that, and also clears a loss that an older source has noted.
-    const writes = new Map<string, StoredWrite>();
-    for (const key of [...replaced, ...remains.lost]) {
-      lost.add(key);
-      writes.set(key, tombstoneOf(key));
-    }
-    for (const write of remains.writes) {
-      lost.delete(write.key);
-      writes.set(write.key, write);
-    }
-    if (writes.size > 0) await target.write([...writes.values()]);
+    const writes = replay(store, source, target, losses);
+    if (writes.length > 0) await target.write(writes);
   }
-  const notes = [...lost.values().map(unreadableNote), ...outdated.map(outdatedNote)];
+  const notes = [...losses.keys.values().map(unreadableNote), ...losses.outdated.map(outdatedNote)];
   const distinct = new Map(notes.map((it) => [it.key, it]));
   for (const group of groupRows(distinct.values(), writeBytes)) {
     await target.write(group);
   }
+}
+
+/** Returns the writes that apply one source to `target`, and updates `losses`. */
+function replay(
+  store: BlockStore,
+  source: Source,
+  target: StoredRows,
+  losses: Losses,
+): StoredWrite[] {
+  const { intactRows, damagedKeys, knowsAllKeys } = remainsOf(store, source);
+  if (!knowsAllKeys) losses.keys.add(unnamedRows);
+  const replaced = knowsAllKeys ? [] : replacedKeys(source.sstable, target, losses.outdated);
+  const writes = new Map<string, StoredWrite>();
+  for (const key of [...replaced, ...damagedKeys]) {
+    losses.keys.add(key);
+    writes.set(key, tombstoneOf(key));
+  }
+  // An intact row overrides such a deletion, and also clears a loss in an older source.
+  for (const row of intactRows) {
+    losses.keys.delete(row.key);
+    writes.set(row.key, row);
+  }
+  return [...writes.values()];
 }
 
 /** Lists the blocks, oldest first. Without an intact manifest, that reads the whole table. */
@@ -108,17 +128,17 @@ function* rowBlocksOf(store: BlockStore, { type, shard }: ShardName): Generator<
 }
 
 function remainsOf(store: BlockStore, { ids, sstable }: Source): Remains {
-  const remains: Remains = { writes: [], lost: [], knowsAllKeys: true };
+  const remains: Remains = { intactRows: [], damagedKeys: [], knowsAllKeys: true };
   for (const id of ids) {
     const cursor = RowCursor.over(unlessDamaged(() => store.read(id)) ?? new Uint8Array());
     while (cursor.next()) {
       const key = keyOf(cursor);
       if (key === undefined) remains.knowsAllKeys = false;
-      else if (!cursor.isIntact) remains.lost.push(key);
-      else remains.writes.push(cursor.row(key) ?? tombstoneOf(key));
+      else if (!cursor.isIntact) remains.damagedKeys.push(key);
+      else remains.intactRows.push(cursor.row(key) ?? tombstoneOf(key));
     }
   }
-  const found = remains.writes.length + remains.lost.length;
+  const found = remains.intactRows.length + remains.damagedKeys.length;
   if (sstable !== undefined && found !== sstable.summary.rows) {
     remains.knowsAllKeys = false;
   }
