@@ -26,7 +26,7 @@ import { checkServing, type Primary } from "../primary/primary.ts";
 import { eventBytesOf, eventsOf, imageOf, resultOf } from "../records/images.ts";
 import type { BackupRequests } from "../requests/requests.ts";
 import { resultRows } from "../rows/row_keys.ts";
-import { recordRows } from "../rows/row_order.ts";
+import { recordRows, type RowRange } from "../rows/row_order.ts";
 import { type Cut, type CutRows, MemoryCut } from "../store/mod.ts";
 import { decodeWork, slotRows } from "../transactions/prepared_store.ts";
 
@@ -96,7 +96,7 @@ export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
     // A stored cut is a log entry, which must commit. A cut in memory is valid only if no entry has
     // committed since it was taken.
     if (!(cut instanceof MemoryCut)) {
-      await term.answer(null);
+      await term.untilCommitted();
     } else if (cut.sequence !== term.copy.applied) {
       throw new MycnetError("timeout", "a shard was still committing earlier changes");
     }
@@ -105,10 +105,10 @@ export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
   async read(primary, input) {
     const isFirstBlock = input.after === "";
     if (isFirstBlock && input.committed.length > 0) {
-      for (const stored of applyCommitted(primary, input)) await stored;
+      for (const commit of applyCommitted(primary, input)) await commit;
     }
     await primary.term.copy.prefetchRange(input.after, blockSessions);
-    await untilCommitted(primary, input);
+    await untilCutCommitted(primary, input);
     checkServing(primary);
     return readBlock(primary, readableCutOf(primary, input), input.after);
   },
@@ -140,13 +140,13 @@ function* applyCommitted(
     const { id, rows } = decodeWork(slot.value);
     if (!input.committed.includes(id)) continue;
     for (const { key, value } of rows) cut.set(key, value);
-    yield untilCommitted(primary, input);
+    yield untilCutCommitted(primary, input);
   }
 }
 
 /** A cut in memory needs no commit, and on a full disk the wait might never end. */
-function untilCommitted({ cut, term }: Primary, id: Cut): Promise<null> | undefined {
-  return cut.inMemory?.is(id) ? undefined : term.answer(null);
+function untilCutCommitted({ cut, term }: Primary, id: Cut): Promise<null> | undefined {
+  return cut.inMemory?.is(id) ? undefined : term.untilCommitted();
 }
 
 /** Holds back the shard's later entries, until `release` or for at most `holdMs`. */
@@ -185,6 +185,7 @@ function readBlock(
   const results: ResultImage[] = [];
   let bytes = 0;
   let cost = 0;
+  const isFull = (): boolean => cost >= blockSessions || bytes >= blockBytes;
   const pack = (next?: string) => {
     const lastEvent = eventFloor(term.read);
     return {
@@ -192,24 +193,26 @@ function readBlock(
       next,
     };
   };
-  for (const range of [recordRows, resultRows]) {
-    const { after: start, before: end } = range;
-    for (const row of cut.scan({ after: after > start ? after : start, before: end })) {
-      bytes += row.key.length + row.value.length;
-      if (range === resultRows) {
-        results.push(resultOf(row));
-        cost++;
-      } else {
-        const image = imageOf(row, cut);
-        const images = runner.imagesOf?.(image) ?? [image];
-        sessions.push(...images);
-        cost += images.length;
-        bytes += eventBytesOf(image);
-        const events = eventsOf(image);
-        if (events !== undefined) cost += eventsCost + events.length;
-      }
-      if (cost >= blockSessions || bytes >= blockBytes) return pack(row.key);
-    }
+  for (const row of cut.scan(restOf(recordRows, after))) {
+    const image = imageOf(row, cut);
+    const images = runner.imagesOf?.(image) ?? [image];
+    sessions.push(...images);
+    bytes += row.key.length + row.value.length + eventBytesOf(image);
+    cost += images.length;
+    const events = eventsOf(image);
+    if (events !== undefined) cost += eventsCost + events.length;
+    if (isFull()) return pack(row.key);
+  }
+  for (const row of cut.scan(restOf(resultRows, after))) {
+    results.push(resultOf(row));
+    bytes += row.key.length + row.value.length;
+    cost++;
+    if (isFull()) return pack(row.key);
   }
   return pack();
+}
+
+/** Returns the part of a range that follows a key. */
+function restOf(range: RowRange, key: string): RowRange {
+  return { after: key > range.after ? key : range.after, before: range.before };
 }

@@ -80,8 +80,24 @@ class Bundle {
     return rows.sort(([a], [b]) => a < b ? -1 : 1);
   }
 
+  /**
+   * Applies the write of a row, if the bundle can take it.
+   * - `inside`: the member was added, replaced or deleted.
+   * - `outgrown`: the member was removed, and needs a row of its own.
+   * - `outside`: the bundle is unchanged, and the write goes to the row itself.
+   */
+  apply(name: string, { value, isNew }: RowWrite): "inside" | "outgrown" | "outside" {
+    const isMember = this.get(name) !== undefined;
+    // Any other row that is not new may exist on its own, so it must be written there.
+    const mayBeStored = isMember || isNew === true;
+    if (mayBeStored && value !== undefined && this.#trySet(name, value)) return "inside";
+    if (!isMember) return "outside";
+    this.take(name);
+    return value === undefined ? "inside" : "outgrown";
+  }
+
   /** Adds or replaces a member, or returns false if the value does not fit. */
-  trySet(name: string, value: Uint8Array): boolean {
+  #trySet(name: string, value: Uint8Array): boolean {
     const list = this.#list;
     const at = list.indexOf(name);
     const replacedBytes = at < 0 ? 0 : memberHeaderBytes + name.length + list[at + 1].length;
@@ -146,7 +162,6 @@ export class BundledRows implements ShardRows {
       while (members.length > 0 && keyOf(members.at(-1)!) < key) yield members.pop()!;
       if (isBundle(this.#bundling, key)) {
         members = unbundle(this.#bundling, row).filter(isWanted).reverse();
-        //
       } else if (start === after || isWanted(row)) {
         yield row;
       }
@@ -182,23 +197,10 @@ export class BundledRows implements ShardRows {
   /** Translates writes of single rows into writes of stored rows. */
   #storedWrites(writes: Iterable<RowWrite>): RowWrite[] {
     const rows: RowWrite[] = [];
-    const byStem = new Map<string, RowWrite[]>();
-    for (const write of writes) {
-      const stem = this.#stemOf(write.key);
-      if (stem === undefined) {
-        rows.push(write);
-        continue;
-      }
-      const stemWrites = byStem.get(stem);
-      if (stemWrites === undefined) byStem.set(stem, [write]);
-      else stemWrites.push(write);
-    }
+    const byStem = this.#groupByStem(writes, rows);
     let rewrittenBytes = 0;
     for (const [stem, stemWrites] of byStem) {
-      const { key, isNew } = stemWrites[0];
-      // Creating the first member of a stem shows that there is no bundle yet, which saves a read.
-      const isNewBundle = isNew === true && this.#bundling.first?.test(key) === true;
-      const bundle = isNewBundle ? this.#cache.set(stem, new Bundle()) : this.#bundleOf(stem);
+      const bundle = this.#bundleForWrite(stem, stemWrites[0]);
       rewrittenBytes += bundle.bytes;
       if (rewrittenBytes <= bundleLimits.rewrittenBytes) {
         this.#applyToBundle(stem, bundle, stemWrites, rows);
@@ -210,6 +212,28 @@ export class BundledRows implements ShardRows {
     return rows;
   }
 
+  /** Groups the writes that have a stem, and adds the others to `stemless`. */
+  #groupByStem(writes: Iterable<RowWrite>, stemless: RowWrite[]): Map<string, RowWrite[]> {
+    const byStem = new Map<string, RowWrite[]>();
+    for (const write of writes) {
+      const stem = this.#stemOf(write.key);
+      if (stem === undefined) {
+        stemless.push(write);
+        continue;
+      }
+      const stemWrites = byStem.get(stem);
+      if (stemWrites === undefined) byStem.set(stem, [write]);
+      else stemWrites.push(write);
+    }
+    return byStem;
+  }
+
+  /** Creating the first member of a stem shows that there is no bundle yet, which saves a read. */
+  #bundleForWrite(stem: string, { key, isNew }: RowWrite): Bundle {
+    const isNewBundle = isNew === true && this.#bundling.first?.test(key) === true;
+    return isNewBundle ? this.#cache.set(stem, new Bundle()) : this.#bundleOf(stem);
+  }
+
   /** Applies writes to their bundle, and adds the writes of the stored rows to `rows`. */
   #applyToBundle(
     stem: string,
@@ -219,21 +243,9 @@ export class BundledRows implements ShardRows {
   ): void {
     let hasChanged = false;
     for (const write of writes) {
-      const { key, value, isNew } = write;
-      const name = key.slice(stem.length);
-      const wasMember = bundle.get(name) !== undefined;
-      if (wasMember) {
-        hasChanged = true;
-        const stays = value !== undefined && bundle.trySet(name, value);
-        if (stays) continue;
-        bundle.take(name);
-        if (value !== undefined) rows.push(write); // It has outgrown the bundle.
-      } else {
-        // A row that is not new may exist on its own, so it must be written there.
-        const joins = isNew === true && value !== undefined && bundle.trySet(name, value);
-        if (joins) hasChanged = true;
-        else rows.push(write);
-      }
+      const outcome = bundle.apply(write.key.slice(stem.length), write);
+      if (outcome !== "outside") hasChanged = true;
+      if (outcome !== "inside") rows.push(write);
     }
     if (hasChanged) rows.push({ key: stem + marker, value: bundle.encode() });
   }

@@ -162,16 +162,16 @@ export class EngineRunner implements CallRunner, TermPart {
   /**
    * Runs a call once its rows are in memory. The calls of a key run in the order of their arrival.
    */
-  call(name: string, input: unknown, context: SessionCallContext): Promise<unknown> {
-    this.#checkDiskSpace(name, context);
+  call(method: string, input: unknown, context: SessionCallContext): Promise<unknown> {
+    this.#checkDiskSpace(method, context);
     const { key } = context.sessionCall;
-    const reading = this.#prefetch(name, input, key);
+    const reading = this.#prefetch(method, input, key);
     // Even if its rows are in memory, it must not overtake a call that still waits for the disk.
     const previous = this.#turns.size > 0 ? this.#turns.get(key) : undefined;
-    if (reading === undefined && previous === undefined) return this.#run(name, input, context);
+    if (reading === undefined && previous === undefined) return this.#run(method, input, context);
     // A slow prefetch is not awaited beyond `prefetchMs`. The call then reads synchronously.
     const read = reading && raceTimeout<unknown>(this.#type.host, prefetchMs, reading, () => {});
-    return this.#runLater(Promise.all([previous, read]), name, input, context);
+    return this.#runLater(Promise.all([previous, read]), method, input, context);
   }
 
   /** Refuses new work while disk space is short. Critical calls and retries with a result pass. */
@@ -193,7 +193,7 @@ export class EngineRunner implements CallRunner, TermPart {
 
   async #runLater(
     turn: Promise<unknown>,
-    name: string,
+    method: string,
     input: unknown,
     context: SessionCallContext,
   ): Promise<unknown> {
@@ -201,24 +201,24 @@ export class EngineRunner implements CallRunner, TermPart {
     const running = this.#running;
     this.#turns.set(key, turn);
     await turn;
-    // If the map has another promise, a later call waits behind this one, and the entry is its own.
-    if (this.#turns.get(key) === turn) this.#turns.delete(key);
-    // A new `#running` object means that the engine was restarted during the wait.
-    if (this.#running !== running || !this.#term.isOpen) throw this.#term.notOwner(false);
+    const isLastInLine = this.#turns.get(key) === turn;
+    if (isLastInLine) this.#turns.delete(key);
+    const wasRestarted = this.#running !== running;
+    if (wasRestarted || !this.#term.isOpen) throw this.#term.notOwner(false);
     if (context.deadline() <= 0) {
       const message = `the deadline passed while ${this.#type.name}/${key} was read from disk`;
       throw new CallError("deadline_exceeded", message);
     }
     if (context.isAborted) throw context.signal.reason;
-    return await this.#run(name, input, context);
+    return await this.#run(method, input, context);
   }
 
   /** Runs a call, unless an earlier attempt has stored its result. */
-  async #run(name: string, input: unknown, context: SessionCallContext): Promise<unknown> {
+  async #run(method: string, input: unknown, context: SessionCallContext): Promise<unknown> {
     const term = this.#term;
     const earlier = this.#storedResult(context);
     try {
-      const run = () => this.#running!.engine.call(name, input, context);
+      const run = () => this.#running!.engine.call(method, input, context);
       return term.answer(earlier === undefined ? await withoutCallContext(run) : decode(earlier));
     } catch (error) {
       return await term.fail(error);
@@ -280,7 +280,7 @@ export class EngineRunner implements CallRunner, TermPart {
     const rows = bundling ? new BundledRows(stored, bundling) : stored;
     return {
       signal,
-      committed: () => term.answer(null),
+      committed: () => term.untilCommitted(),
       async startWork(isRepeatable) {
         const work = isRepeatable ? repeatableWork : singleWork;
         await term.handlers.hold(work, Infinity);

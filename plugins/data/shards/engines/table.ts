@@ -61,7 +61,7 @@ export function ordered(number: number): string {
 export class Table {
   /** The estimated size of the buffered writes. */
   bufferedBytes = 0;
-  readonly #rows: ShardRows;
+  readonly #shard: ShardRows;
   readonly #prefix: string;
   readonly #layouts: readonly RowLayout<unknown>[];
   /** Replaced at each flush, since a cleared map would keep its rows alive. See `ChurnMap`. */
@@ -69,16 +69,16 @@ export class Table {
   readonly #heads = new Map<string, IndexHead>();
 
   /** @param layouts store the objects under some prefixes as arrays, without their field names. */
-  constructor(rows: ShardRows, prefix: string, layouts: readonly RowLayout<unknown>[]) {
+  constructor(shard: ShardRows, prefix: string, layouts: readonly RowLayout<unknown>[]) {
     this.#layouts = layouts;
-    this.#rows = rows;
+    this.#shard = shard;
     this.#prefix = `${prefix}/`;
   }
 
   get<T>(key: string): T | undefined {
     const buffered = this.#writes.get(key);
     if (buffered !== undefined) return buffered.value as T;
-    const bytes = this.#rows.get(this.#prefix + key);
+    const bytes = this.#shard.get(this.#prefix + key);
     return bytes && this.#decode(key, bytes) as T;
   }
 
@@ -137,7 +137,7 @@ export class Table {
 
   /** Reads a row into memory in the background. Returns no promise if it is there already. */
   prefetch(key: string): Promise<unknown> | undefined {
-    return this.#writes.has(key) ? undefined : this.#rows.prefetch?.(this.#prefix + key);
+    return this.#writes.has(key) ? undefined : this.#shard.prefetch?.(this.#prefix + key);
   }
 
   /**
@@ -156,7 +156,7 @@ export class Table {
       return follow(head.rows.slice(0, wanted) as TableRow<T>[]);
     };
     if (head.rows.length >= wanted || head.last === undefined) return followHead();
-    const reading = this.#rows.prefetchRange?.(this.#prefix + head.last, pageRows);
+    const reading = this.#shard.prefetchRange?.(this.#prefix + head.last, pageRows);
     return this.prefetchAfter(reading, followHead);
   }
 
@@ -167,20 +167,20 @@ export class Table {
    */
   prefetchSeries(
     count: number,
-    keyOf: (index: number) => string,
+    keyOf: (position: number) => string,
     maxBytes: number,
   ): Promise<unknown> | undefined {
-    let index = 0;
+    let position = 0;
     let bytes = 0;
     let requestedEnd = 0;
-    const proceed = (): Promise<unknown> | undefined => {
-      for (; index < count && bytes < maxBytes; index++) {
-        const key = keyOf(index);
+    const passCachedRows = (): Promise<unknown> | undefined => {
+      for (; position < count && bytes < maxBytes; position++) {
+        const key = keyOf(position);
         const reading = this.prefetch(key);
         if (reading !== undefined) {
           // A row that is missing again after its group was read has been evicted: the cache is
           // full.
-          const wasEvicted = index < requestedEnd;
+          const wasEvicted = position < requestedEnd;
           return wasEvicted ? reading : readGroup();
         }
         const size = this.#sizeOf(key);
@@ -191,12 +191,12 @@ export class Table {
     };
     const readGroup = (): Promise<unknown> | undefined => {
       // Each group is as large as all before it: 4, 4, 8, 16, 16 and so on.
-      const rows = Math.min(Math.max(index, firstGroupRows), maxGroupRows, count - index);
-      requestedEnd = index + rows;
-      const group = Array.from({ length: rows }, (_, at) => this.prefetch(keyOf(index + at)));
-      return this.prefetchAfter(allPrefetched(group), proceed);
+      const rows = Math.min(Math.max(position, firstGroupRows), maxGroupRows, count - position);
+      requestedEnd = position + rows;
+      const group = Array.from({ length: rows }, (_, at) => this.prefetch(keyOf(position + at)));
+      return this.prefetchAfter(allPrefetched(group), passCachedRows);
     };
-    return proceed();
+    return passCachedRows();
   }
 
   /**
@@ -207,7 +207,7 @@ export class Table {
     next: () => Promise<unknown> | undefined,
   ): Promise<unknown> | undefined {
     if (reading === undefined) return next();
-    return reading.then(() => this.#rows.signal?.aborted ? undefined : next()).catch(() => {});
+    return reading.then(() => this.#shard.signal?.aborted ? undefined : next()).catch(() => {});
   }
 
   /**
@@ -216,7 +216,7 @@ export class Table {
    */
   *stored<T>(prefix: string): Generator<TableRow<T>> {
     const start = this.#prefix + prefix;
-    for (const [path, bytes] of this.#rows.scan(start, start)) {
+    for (const [path, bytes] of this.#shard.scan(start, start)) {
       const key = path.slice(this.#prefix.length);
       yield [key, this.#decode(key, bytes) as T];
     }
@@ -225,7 +225,7 @@ export class Table {
   /** Reads up to `limit` rows after a key. It is slow, so it is for pages and rare cases. */
   scan<T>(prefix: string, after: string, limit: number): TableRow<T>[] {
     const rows: TableRow<unknown>[] = [];
-    for (const [path, bytes] of this.#rows.scan(this.#prefix + prefix, this.#prefix + after)) {
+    for (const [path, bytes] of this.#shard.scan(this.#prefix + prefix, this.#prefix + after)) {
       const key = path.slice(this.#prefix.length);
       if (this.#writes.has(key)) continue;
       rows.push([key, this.#decode(key, bytes)]);
@@ -246,7 +246,7 @@ export class Table {
       const bytes = value === undefined ? value : this.#encode(key, value);
       rows.push({ key: this.#prefix + key, value: bytes, events, isNew });
     });
-    this.#rows.write(rows, call);
+    this.#shard.write(rows, call);
     this.#writes = new Map();
     this.bufferedBytes = 0;
   }
@@ -267,7 +267,7 @@ export class Table {
   /** Returns the stored size of a row, 0 for a buffered one, or undefined if it is missing. */
   #sizeOf(key: string): number | undefined {
     const buffered = this.#writes.get(key);
-    if (buffered === undefined) return this.#rows.get(this.#prefix + key)?.length;
+    if (buffered === undefined) return this.#shard.get(this.#prefix + key)?.length;
     return buffered.value === undefined ? undefined : 0;
   }
 

@@ -325,7 +325,26 @@ export class HostedType implements StoredType, AsyncDisposable {
 
   /** Returns the service's handlers: the type's own methods, and the runtime's internal ones. */
   #handlers(): Record<string, unknown> {
-    const admission: SessionAdmission = {
+    const handlers: Record<string, unknown> = { [admissionKey]: this.#admission() };
+    for (const [method, { readOnly = false }] of Object.entries(this.type.definition.methods)) {
+      if (method === "subscribe") continue;
+      handlers[method] = (input: unknown, context: SessionCallContext) =>
+        this.#runCall(method, readOnly, input, context);
+    }
+    if (this.type.definition.session.events !== undefined) {
+      handlers.subscribe = (input: SubscribeInput, context: SessionCallContext) =>
+        this.#subscribe(input, context.sessionCall);
+    }
+    handlers[changesMethod] = (input: ChangesInput, context: SessionCallContext) =>
+      this.#servingPrimary(context.sessionCall).runner.changes!(input, context);
+    handlers[controlMethod] = (input: Control, context: SessionCallContext) =>
+      this.#control(input, context);
+    return handlers;
+  }
+
+  /** Returns what the services layer asks about a call before it runs the handler. */
+  #admission(): SessionAdmission {
+    return {
       isPipelined: (method, call) => this.#code.isPipelined?.(method, call) ?? false,
       mayRunAhead: (method, call) =>
         this.#findPrimary(call.key)?.runner.mayRunAhead?.(method, call) ?? false,
@@ -339,31 +358,22 @@ export class HostedType implements StoredType, AsyncDisposable {
         await this.#primaryOf(call.key).runner.hasResult?.(method, call) ?? false,
       stateOf: (key) => this.#stateOf(key),
     };
-    const handlers: Record<string, unknown> = { [admissionKey]: admission };
-    for (const [method, { readOnly = false }] of Object.entries(this.type.definition.methods)) {
-      if (method === "subscribe") continue;
-      handlers[method] = (input: unknown, context: SessionCallContext) =>
-        this.#call(method, readOnly, input, context);
-    }
-    if (this.type.definition.session.events !== undefined) {
-      handlers.subscribe = (input: SubscribeInput, { sessionCall }: SessionCallContext) => {
-        const { subscriptions, runner } = this.#servingPrimary(sessionCall);
-        const { key, permit } = sessionCall;
-        const events = subscriptions.open(key, input?.after, runner.followedRow?.(key));
-        return permit ? permittedEvents(events, permit, () => this.#stateOf(key)) : events;
-      };
-    }
-    handlers[changesMethod] = (input: ChangesInput, context: SessionCallContext) =>
-      this.#servingPrimary(context.sessionCall).runner.changes!(input, context);
-    handlers[controlMethod] = (input: Control, context: SessionCallContext) => {
-      const { term, participant } = this.#primaryOf(context.sessionCall.key);
-      // A step of a transaction's commit, or a request to move the shard to a host with newer code.
-      const [verb, neededVersion] = input;
-      if (verb !== "move") return participant.control(input, context);
-      const isNeeded = Number(neededVersion) > this.type.definition.version;
-      return isNeeded && term.primary.requestNewerHost();
-    };
-    return handlers;
+  }
+
+  #subscribe(input: SubscribeInput, call: SessionCall): AsyncIterable<unknown> {
+    const { subscriptions, runner } = this.#servingPrimary(call);
+    const { key, permit } = call;
+    const events = subscriptions.open(key, input?.after, runner.followedRow?.(key));
+    return permit ? permittedEvents(events, permit, () => this.#stateOf(key)) : events;
+  }
+
+  /** Runs a step of a transaction's commit, or asks to move the shard to a host with newer code. */
+  #control(input: Control, context: SessionCallContext): unknown {
+    const { term, participant } = this.#primaryOf(context.sessionCall.key);
+    const [verb, neededVersion] = input;
+    if (verb !== "move") return participant.control(input, context);
+    const isNeeded = Number(neededVersion) > this.type.definition.version;
+    return isNeeded && term.primary.requestNewerHost();
   }
 
   /** Returns a key's encoded state, for `authorize`. Without an engine, any local copy will do. */
@@ -386,25 +396,15 @@ export class HostedType implements StoredType, AsyncDisposable {
     return term !== undefined && term.resultOf(call.client, call.sequence) === undefined;
   }
 
-  #call(
+  #runCall(
     method: string,
     readOnly: boolean,
     input: unknown,
     context: SessionCallContext,
   ): Promise<unknown> {
-    const { key, chain, transaction } = context.sessionCall;
-    const { name } = this.type;
+    const { key, transaction } = context.sessionCall;
     const isRead = readOnly && transaction === undefined;
-    // `chain` names the sessions whose handlers wait for this call, and so hold their locks.
-    const wouldDeadlock = !isRead && chain.length > 0 && chain.includes(`${name}/${key}`);
-    if (wouldDeadlock) {
-      const path = [...chain, `${name}/${key}`].join(" -> ");
-      throw new CallError("too_deep", `the call returns to a session that waits for it: ${path}`, {
-        remedy: chain.includes("transaction")
-          ? "A transaction holds this key. Call it through tx.session, or after the transaction."
-          : "Break the cycle, or make the call from a timer or with detached().",
-      });
-    }
+    if (!isRead) this.#checkNoDeadlock(context.sessionCall);
     const fromBackup = isRead ? this.#readBackup(method, input, context) : undefined;
     if (fromBackup !== undefined) return fromBackup;
     const { term, runner, participant } = this.#servingPrimary(context.sessionCall);
@@ -413,6 +413,19 @@ export class HostedType implements StoredType, AsyncDisposable {
     this.#hotKeys.count(key, this.#clock.now());
     if (transaction === undefined) return runner.call(method, input, context);
     return participant.call(runner, method, input, context);
+  }
+
+  /** `chain` names the sessions whose handlers wait for this call, and so hold their locks. */
+  #checkNoDeadlock({ key, chain }: SessionCall): void {
+    if (chain.length === 0) return;
+    const session = `${this.type.name}/${key}`;
+    if (!chain.includes(session)) return;
+    const path = [...chain, session].join(" -> ");
+    throw new CallError("too_deep", `the call returns to a session that waits for it: ${path}`, {
+      remedy: chain.includes("transaction")
+        ? "A transaction holds this key. Call it through tx.session, or after the transaction."
+        : "Break the cycle, or make the call from a timer or with detached().",
+    });
   }
 
   /**

@@ -137,49 +137,63 @@ export async function resultsOf(
   request: Request,
   signal: AbortSignal | undefined,
 ): Promise<unknown[]> {
-  const { type, by, timeoutMs, client } = request;
   if (request.request === inspectRequest) return [inspect(dependencies, from, request)];
-  const isForHost = request.request === hostRequest;
-  const name = isForHost ? request.operation! : request.request;
-  const feature = dependencies.hosting.features.ownerOf(name);
-  const ofPrimaries = isForHost ? feature?.hostHandlers : feature?.handlers;
-  const handlers = request.anyCopy ? feature?.copyHandlers : ofPrimaries;
-  const handler = handlers && Object.hasOwn(handlers, name) ? handlers[name] : undefined;
+  const { hosting, policy, audits } = dependencies;
+  const { type } = request;
+  const name = request.request === hostRequest ? request.operation! : request.request;
+  const feature = hosting.features.ownerOf(name);
+  const handler = feature && handlerOf(feature, name, request);
   if (feature === undefined || handler === undefined) {
     throw unknownRequest(dependencies, type, name);
   }
 
   const rule = feature.rules?.[name] ?? {};
   const isFromHost = isOpenRequestOfHost(dependencies, from, request, rule);
-  if (!isFromHost) authorize(dependencies.policy, from, request, rule);
+  if (!isFromHost) authorize(policy, from, request, rule);
+
   const hostedType = findHosted(dependencies, type);
   const targets = request.anyCopy
     ? [await copiesTarget(hostedType, feature, request, rule)]
     : primaryTargets(hostedType, feature, request);
-  if (!isFromHost) audit(dependencies.audits, from, request, rule);
+  if (!isFromHost) audit(audits, from, request, rule);
   // The feature does not serve this type, as when an engine holds the type's rows.
   if (!hostedType.features.has(feature)) {
     if (rule.otherwise === undefined) throw holdsOwnRows(type);
     return targets.map(() => rule.otherwise!(type));
   }
 
-  // Only a direct request has this field.
-  const isDirect = "admitted" in request;
-  const runQuery: RunQuery = (kind, query) =>
-    dependencies.queries.run(
-      { kind, caller: from.id, client: client ?? by, timeoutMs, signal },
-      query,
-      isDirect ? request.admitted : undefined,
-    );
-  const context = { from: from.id, by: by ?? from.id, isDirect, runQuery };
-  const { revision } = dependencies.policy;
+  const context = contextOf(dependencies.queries, from, request, signal);
+  const revisionAtStart = policy.revision;
   const results = await Promise.all(
     targets.map(async (it) => await handler(it as never, request.input as never, context)),
   );
   // A watch may wait long for changes, and the policy may withdraw its permission meanwhile.
-  const mayBeWithdrawn = !isFromHost && !rule.writes && dependencies.policy.revision !== revision;
-  if (mayBeWithdrawn) authorize(dependencies.policy, from, request, rule);
+  const mayBeWithdrawn = !isFromHost && !rule.writes && policy.revision !== revisionAtStart;
+  if (mayBeWithdrawn) authorize(policy, from, request, rule);
   return results;
+}
+
+function handlerOf(feature: ShardFeature, name: string, { request, anyCopy }: Request) {
+  const ofPrimaries = request === hostRequest ? feature.hostHandlers : feature.handlers;
+  const handlers = anyCopy ? feature.copyHandlers : ofPrimaries;
+  return handlers && Object.hasOwn(handlers, name) ? handlers[name] : undefined;
+}
+
+function contextOf(
+  queries: QueryScheduler,
+  from: Sender,
+  request: Request,
+  signal: AbortSignal | undefined,
+) {
+  const { by, timeoutMs, client } = request;
+  const isDirect = "admitted" in request; // Only a direct request has this field.
+  const runQuery: RunQuery = (kind, query) =>
+    queries.run(
+      { kind, caller: from.id, client: client ?? by, timeoutMs, signal },
+      query,
+      isDirect ? request.admitted : undefined,
+    );
+  return { from: from.id, by: by ?? from.id, isDirect, runQuery };
 }
 
 function primaryTargets(type: HostedType, feature: ShardFeature, request: Request): unknown[] {

@@ -63,6 +63,8 @@ type StoredSender = [history: string, id: string, sequence: number];
 interface Delivery {
   /** The undelivered rows of this term. */
   backlog: number;
+  /** The failed attempts since the last delivered batch. */
+  failures: number;
   problem?: string | undefined;
   /** The calls that wait until their messages are delivered. */
   readonly waits: DeliveryWaits;
@@ -72,7 +74,7 @@ interface Delivery {
 interface Batch {
   readonly row: Row;
   /** The key of the oldest row that it contains. */
-  readonly first: string;
+  readonly firstKey: string;
 }
 
 /** The outbox of one term. */
@@ -169,40 +171,45 @@ export class Outbox implements TermPart {
     const { host } = this.#type;
     const term = this.#term;
     const waits = new DeliveryWaits(term.deadlines);
-    const delivery: Delivery = { backlog: 1, waits };
+    const delivery: Delivery = { backlog: 1, failures: 0, waits };
     this.#deliveries.set(name, delivery);
     await host.barrier(); // The log is applying an entry now, during which nothing may be appended.
-    let failures = 0;
     while (term.deliversMessages) {
       const startedMs = host.now();
       try {
-        const { restore } = term;
+        const restoreAtStart = term.restore; // Each change of that state makes a new object.
         const batch = this.#findOrWriteBatch(name);
         if (batch === undefined) break;
-        const { row, first } = batch;
-        waits.sending(first);
-        await term.answer(null); // The batch's number must be committed before a receiver sees it.
-        await this.#deliver(name, row);
+        waits.sending(batch.firstKey);
+        await term.untilCommitted(); // No receiver may see a number that could still be lost.
+
+        await this.#deliver(name, batch.row);
         waits.delivered();
         host.mark?.("outbox.delivered");
-        // A restore may have replaced the outbox meanwhile, so the row may be another batch now.
-        // Each change of the restore state makes a new object.
-        if (term.restore !== restore) continue;
-        term.write([deletionOf(row.key)]);
-        failures = 0;
+
+        // After a restore, the row may hold another batch, which must not be deleted unsent.
+        if (term.restore !== restoreAtStart) continue;
+        term.write([deletionOf(batch.row.key)]);
+        delivery.failures = 0;
         delivery.problem = undefined;
       } catch (error) {
         waits.giveUp();
-        delivery.problem = this.#reportFailure(name, error, failures === 0);
-        // After a long attempt the backoff starts afresh, so that the next attempt is already
-        // waiting when the receiver returns.
-        const backoffs = host.now() - startedMs > retries.cap ? 0 : failures;
-        failures++;
-        await backOff(host, retries, backoffs, term.primary.signal);
+        delivery.problem = this.#reportFailure(name, error, delivery.failures === 0);
+        await this.#waitBeforeRetry(delivery, host.now() - startedMs);
       }
     }
     waits.giveUp();
     this.#deliveries.delete(name);
+  }
+
+  /**
+   * Counts a failure and backs off. After a long attempt the backoff starts afresh, so that the
+   * next attempt is already waiting when the receiver returns.
+   */
+  #waitBeforeRetry(delivery: Delivery, attemptMs: number): Promise<unknown> {
+    const backoffs = attemptMs > retries.cap ? 0 : delivery.failures;
+    delivery.failures++;
+    return backOff(this.#type.host, retries, backoffs, this.#term.primary.signal);
   }
 
   /** Logs the first failure, and returns the problem for health, which names no key. */
@@ -232,26 +239,31 @@ export class Outbox implements TermPart {
   #findOrWriteBatch(name: string): Batch | undefined {
     let limit: BatchLimit<object> | undefined;
     const messages: StoredMessage[] = [];
-    const writes: Row[] = [];
+    const keys: string[] = [];
     for (const row of this.#term.scan(outboxRowsOf(name))) {
       const message = messageOf(row.value);
       const isNumbered = message.from !== undefined;
-      if (isNumbered) return { row, first: row.key };
+      if (isNumbered) return { row, firstKey: row.key };
       limit ??= this.#receiverOf(name).newLimit();
       const fits = limit.tryAdd(message);
       if (!fits && messages.length > 0) break;
       messages.push(message);
-      writes.push(deletionOf(row.key));
+      keys.push(row.key);
     }
-    if (messages.length === 0) return undefined;
+    return messages.length === 0 ? undefined : this.#writeBatch(name, keys, messages);
+  }
+
+  /** Replaces the rows with these keys by one numbered batch of their messages. */
+  #writeBatch(name: string, keys: readonly string[], messages: StoredMessage[]): Batch {
     const { history, id: senderId, sequence } = this.#nextSender();
     const sender: StoredSender = [history, senderId, sequence];
     const merged = this.#receiverOf(name).merge(messages);
     // The exclamation mark sorts the batch before the destination's other rows.
-    const batch = outboxRow(name, `!${senderId}`, { ...merged, from: [senderId, sequence] });
-    writes.push(batch, { key: senderRow, value: encode(sender), due: 0 });
+    const row = outboxRow(name, `!${senderId}`, { ...merged, from: [senderId, sequence] });
+    const writes = keys.map((it) => deletionOf(it));
+    writes.push(row, { key: senderRow, value: encode(sender), due: 0 });
     this.#term.write(writes);
-    return { row: batch, first: writes[0].key };
+    return { row, firstKey: keys[0] };
   }
 
   /**

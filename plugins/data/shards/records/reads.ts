@@ -145,7 +145,7 @@ export const recordReads: ShardHandlers<Primary, RecordReads> = {
   hasEngine: ({ type, term }) => term.answer(type.hasEngine),
 
   async isEmpty({ term, runner }) {
-    await term.answer(null);
+    await term.untilCommitted();
     return runner.isEmpty?.() ?? term.copy.scan(recordRows).next().done === true;
   },
 
@@ -246,21 +246,20 @@ async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {
   const sessions: ListedSession[] = [];
   for (const row of rows) {
     const record = viewRecord(row.value);
-    const shown = query.hasLateTimer
+    const timers = query.hasLateTimer
       ? record.timers.filter((it) => isLate(it, time))
       : record.timers;
-    if (query.hasLateTimer && shown.length === 0) continue;
+    if (query.hasLateTimer && timers.length === 0) continue;
     const key = sessionOfRow(row.key)!;
-    const timers = shown.map(listedTimerOf);
-    const { stateVersion, state } = migrates && record.stateVersion < hostedVersion
-      ? await source.migrate(key, record)
-      : record;
-    const bytes = record.state.length;
+    const listedTimers = timers.map(listedTimerOf);
+    const needsMigration = migrates && record.stateVersion < hostedVersion;
+    const { stateVersion, state } = needsMigration ? await source.migrate(key, record) : record;
+    const storedBytes = record.state.length;
     const changedAt = record.changedAt ?? 0;
     sessions.push(
       query.states === "none"
-        ? [key, bytes, changedAt, timers, stateVersion]
-        : [key, bytes, changedAt, timers, stateVersion, state],
+        ? [key, storedBytes, changedAt, listedTimers, stateVersion]
+        : [key, storedBytes, changedAt, listedTimers, stateVersion, state],
     );
   }
   return { sessions, next: hasMore ? sessionOfRow(rows.at(-1)!.key) : undefined };

@@ -70,6 +70,8 @@ const bulkRequests: readonly string[] = ["read", "load", "readRows", "loadRows"]
  */
 const bulkMs = 120_000;
 const inspectMs = 5000;
+/** A host refuses a request with a longer name of its client. */
+const maxClientLength = 512;
 /** A host sheds a query after half of its timeout, so at most about this share is left then. */
 const leftAfterShedding = 0.6;
 const retries = { initial: 20, cap: 500, least: 0.5 };
@@ -152,6 +154,16 @@ type RequestKind = "read" | "bulk" | "other";
 
 /** Returns the request for the shards of one host. */
 type RequestFor = (shards: readonly number[], node: string) => Request;
+
+/** What all attempts of one `#askOwners` share. */
+interface RetryState {
+  readonly requestFor: RequestFor;
+  readonly kind: RequestKind;
+  readonly sinceMs: number;
+  readonly timeoutMs: number;
+  /** The answers so far. No shard is in two of them. */
+  readonly answers: HostAnswer<unknown>[];
+}
 
 function hostRequests(
   operation: string,
@@ -284,19 +296,13 @@ class ShardClient {
   }
 
   async askAnyHost(request: string, input: unknown, options: AnyHostOptions): Promise<unknown> {
-    const { host, identity: { self }, peers, signal } = this.#dependencies;
+    const { host, signal } = this.#dependencies;
     const { timeoutMs = defaultTimeoutMs, isOnce } = this.#options;
     const untilMs = host.now() + timeoutMs;
     for (let failures = 0;; failures++) {
-      const all = this.#routes.hosts?.map((it) => it.node) ?? [];
-      // Linked hosts come first, as they need no dial. Of those, the likeliest to have it come
-      // first.
-      const likely = [options.preferred, self.id, lastAnswering.get(this.#routes), ...all]
-        .filter((it) => it !== undefined)
-        .filter((it) => all.includes(it) && peers.link(it) !== undefined);
-      // True while every host has answered that it has nothing.
-      let allHaveNothing = all.length > 0;
-      for (const node of new Set([...likely, ...all])) {
+      const nodes = this.#hostsInAskingOrder(options.preferred);
+      let allHaveNothing = nodes.size > 0;
+      for (const node of nodes) {
         // Null means that the host has nothing, and undefined that it has not answered.
         const result = await this.askNode(node, request, input).catch(() => this.#throwIfStopped());
         allHaveNothing &&= result === null;
@@ -307,6 +313,16 @@ class ShardClient {
       if (allHaveNothing || isOnce || host.now() >= untilMs) throw options.failure(allHaveNothing);
       await backOff(host, retries, failures, signal);
     }
+  }
+
+  /** Linked hosts come first, as they need no dial, and of those the likeliest to answer. */
+  #hostsInAskingOrder(preferred: string | undefined): Set<string> {
+    const { identity: { self }, peers } = this.#dependencies;
+    const all = this.#routes.hosts?.map((it) => it.node) ?? [];
+    const linked = [preferred, self.id, lastAnswering.get(this.#routes), ...all]
+      .filter((it) => it !== undefined)
+      .filter((it) => all.includes(it) && peers.link(it) !== undefined);
+    return new Set([...linked, ...all]);
   }
 
   /** Returns the nearest host that has an in-sync copy of each shard. */
@@ -341,7 +357,7 @@ class ShardClient {
     const node = this.#nearestHostWithAll(shards);
     if (node === undefined) return undefined;
     const { host, identity: { self } } = this.#dependencies;
-    // That request is better sent by `#askOwners`, which retries it.
+    // A remote owner is left to `#askOwners`, which retries.
     const isRemoteOwner = node !== self.id && shards.every((it) => this.ownerOf(it) === node);
     if (isRemoteOwner) return undefined;
     const { timeoutMs = defaultTimeoutMs, query } = this.#options;
@@ -354,10 +370,9 @@ class ShardClient {
         : await this.#send(node, shards, { ...request, anyCopy: true }, limitMs, "read");
       return { node, shards, result };
     } catch (error) {
-      // Asking all primaries instead would only add to the load.
+      // Asking all owners instead would only add to the load.
       if (codeOf(error) === "overloaded" && query !== undefined) throw error;
-      // The host has found that the answer would be wrong. A primary with older code may not
-      // notice.
+      // The host has found that the answer would be wrong. An owner with older code may not notice.
       if (codeOf(error) === "conflict") throw error;
       this.#throwIfStopped();
       if (host.now() >= untilMs) throw this.#timeoutError(shards, timeoutMs, error);
@@ -420,52 +435,60 @@ class ShardClient {
     kind: RequestKind,
     sinceMs: number = this.#dependencies.host.now(),
   ): Promise<HostAnswer<unknown>[]> {
-    const { host } = this.#dependencies;
     const { timeoutMs = kind === "bulk" ? bulkMs : defaultTimeoutMs } = this.#options;
-    const untilMs = sinceMs + timeoutMs;
-    const answers: HostAnswer<unknown>[] = [];
-    const askOwner = async (
-      node: string | undefined,
-      shards: readonly number[],
-      failures: number,
-    ) => {
-      if (kind === "read" && node !== undefined && !isReachable(this.#dependencies, node)) {
-        const ofCopies = await this.#askStandIns(shards, requestFor, sinceMs);
-        answers.push(...ofCopies);
-        shards = shards.filter((shard) => !ofCopies.some((it) => it.shards.includes(shard)));
-        if (shards.length === 0) return;
-      }
-      try {
-        this.#throwIfStopped();
-        if (node === undefined) throw noOwner();
-        const leftMs = Math.max(Math.min(timeoutMs, minAttemptMs), untilMs - host.now());
-        const limitMs = Math.min(kind === "bulk" ? bulkMs : attemptMs, leftMs);
-        const [result] = await this.#send(node, shards, requestFor(shards, node), limitMs, kind);
-        answers.push({ node, shards, result });
-      } catch (error) {
-        this.#throwUnlessRetryable(error, shards, timeoutMs, untilMs);
-        const hasMoved = (): boolean => shards.some((it) => this.ownerOf(it) !== node);
-        await this.#pause(failures, hasMoved);
-        await askByOwner(shards, hasMoved() ? 0 : failures + 1);
-      }
-    };
-    const askByOwner = (shards: readonly number[], failures: number): Promise<unknown> => {
-      if (shards.length === 1) return askOwner(this.ownerOf(shards[0]), shards, failures);
-      const groups = Map.groupBy(shards, (it) => this.ownerOf(it));
-      return Promise.all(Array.from(groups, ([node, own]) => askOwner(node, own, failures)));
-    };
-    await askByOwner(shards, 0);
-    return answers;
+    const state: RetryState = { requestFor, kind, sinceMs, timeoutMs, answers: [] };
+    await this.#askEachOwner(state, shards, 0);
+    return state.answers;
+  }
+
+  /** Groups shards by their present owner, and asks those at once. */
+  #askEachOwner(
+    state: RetryState,
+    shards: readonly number[],
+    failures: number,
+  ): Promise<unknown> {
+    if (shards.length === 1) {
+      return this.#askOwner(state, this.ownerOf(shards[0]), shards, failures);
+    }
+    const groups = Map.groupBy(shards, (it) => this.ownerOf(it));
+    return Promise.all(
+      Array.from(groups, ([owner, owned]) => this.#askOwner(state, owner, owned, failures)),
+    );
+  }
+
+  /** Makes one attempt. After a failure it groups the shards anew, since some may have moved. */
+  async #askOwner(
+    state: RetryState,
+    owner: string | undefined,
+    shards: readonly number[],
+    failures: number,
+  ): Promise<void> {
+    const { requestFor, kind, sinceMs, answers } = state;
+    if (kind === "read" && owner !== undefined && !isReachable(this.#dependencies, owner)) {
+      const ofStandIns = await this.#askStandIns(shards, requestFor, sinceMs);
+      answers.push(...ofStandIns);
+      shards = shards.filter((shard) => !ofStandIns.some((it) => it.shards.includes(shard)));
+      if (shards.length === 0) return;
+    }
+    try {
+      this.#throwIfStopped();
+      if (owner === undefined) throw noOwner();
+      const limitMs = attemptLimitMs(state, this.#dependencies.host.now());
+      const [result] = await this.#send(owner, shards, requestFor(shards, owner), limitMs, kind);
+      answers.push({ node: owner, shards, result });
+    } catch (error) {
+      this.#throwUnlessRetryable(error, shards, state);
+      const hasMoved = (): boolean => shards.some((it) => this.ownerOf(it) !== owner);
+      await this.#waitBeforeRetry(failures, hasMoved);
+      await this.#askEachOwner(state, shards, hasMoved() ? 0 : failures + 1);
+    }
   }
 
   /** Throws the error for the caller, unless a failed attempt should be repeated. */
-  #throwUnlessRetryable(
-    error: unknown,
-    shards: readonly number[],
-    timeoutMs: number,
-    untilMs: number,
-  ): void {
+  #throwUnlessRetryable(error: unknown, shards: readonly number[], state: RetryState): void {
     const { host } = this.#dependencies;
+    const { sinceMs, timeoutMs } = state;
+    const untilMs = sinceMs + timeoutMs;
     this.#throwIfStopped();
     if (!hasTrait(error, "nodeFailure", "closed") || this.#options.isOnce) throw error;
     // The host's code is too old for the stored state, which a retry does not change.
@@ -478,8 +501,8 @@ class ShardClient {
     if (host.now() >= untilMs) throw this.#timeoutError(shards, timeoutMs, error);
   }
 
-  /** Waits before a retry. The failures of a former owner do not delay the attempt on a new one. */
-  async #pause(failures: number, hasMoved: () => boolean): Promise<void> {
+  /** The failures of a former owner do not delay the attempt on a new one. */
+  async #waitBeforeRetry(failures: number, hasMoved: () => boolean): Promise<void> {
     const { host, signal } = this.#dependencies;
     if (signal.aborted) return;
     const ended = new AbortController();
@@ -492,65 +515,62 @@ class ShardClient {
 
   /** Makes one attempt on a host. It fails early if the host loses one of the shards. */
   async #send(
-    owner: string,
+    node: string,
     shards: readonly number[],
     request: Request,
     timeoutMs: number,
     kind: RequestKind = "other",
   ): Promise<readonly unknown[]> {
     this.#throwIfStopped();
-    const { by, query, signal } = this.#options;
+    const { signal } = this.#options;
     const ended = new AbortController();
     const end = (why: string): void => ended.abort(new Error(why));
     using _deadline = this.#dependencies.deadlines.add(timeoutMs, () => end("it did not respond"));
     using _caller = signal && onAbort(signal, () => end("aborted"));
-    const read = { routes: this.#routes, node: owner, shards };
+    const read = { routes: this.#routes, node, shards };
     using _link = kind === "read"
       ? watchForStandIns(this.#dependencies, read, () => end("it cannot be reached"))
       : undefined;
     const hasShard = (shard: number): boolean =>
       request.anyCopy
-        ? readableCopies(this.#routes, shard).includes(owner)
-        : this.ownerOf(shard) === owner;
+        ? readableCopies(this.#routes, shard).includes(node)
+        : this.ownerOf(shard) === node;
     using _watch = this.#routes.onChange(() => {
       if (!shards.every(hasShard)) end("the shard has moved");
     });
-    const client = query?.client?.slice(0, 512);
-    // The field is left out for a type that was never resharded.
-    const layout = this.layout === 0 ? {} : { layout: this.layout };
-    const address = { type: this.type, shards, ...layout };
-    const body = encode(
-      { ...address, ...request, by, timeoutMs, client } satisfies DataRequest,
-    );
+    const body = this.#encodeRequest(shards, request, timeoutMs);
     const priority = isBulk(request.request) ? "low" : "normal";
     // `_deadline` ends the attempt. The messenger's timeout is longer, so that it never fires
     // first.
     const options = { priority, timeout: timeoutMs + attemptMs, signal: ended.signal } as const;
-    const sent = withoutCallContext(() => this.#deliver(owner, body, options));
-    const response = decodeViews(await sent) as DataResponse;
-    if ("results" in response) return response.results;
-    const { code, message, remedy, reason } = response;
-    throw new MycnetError(code, `on "${owner}": ${message}`, {
-      remedy,
-      details: reason && { reason },
-    });
+    const response = await withoutCallContext(() => this.#deliver(node, body, options));
+    return decodeResults(node, response);
+  }
+
+  #encodeRequest(shards: readonly number[], request: Request, timeoutMs: number): Uint8Array {
+    const { by, query } = this.#options;
+    const client = query?.client?.slice(0, maxClientLength);
+    // The field is left out for a type that was never resharded.
+    const layout = this.layout === 0 ? {} : { layout: this.layout };
+    const address = { type: this.type, shards, ...layout };
+    return encode({ ...address, ...request, by, timeoutMs, client } satisfies DataRequest);
   }
 
   async #deliver(
-    owner: string,
+    node: string,
     body: Uint8Array,
     options: RequestOptions & { readonly signal: AbortSignal },
   ): Promise<Uint8Array> {
     const { identity: { self }, messenger } = this.#dependencies;
     const { signal } = options;
     try {
-      return owner === self.id
+      return node === self.id
         ? await orAborted(this.#dependencies.answerLocally(body, signal), signal)
-        : await messenger.request(owner, "sessions.data", body, options);
+        : await messenger.request(node, "sessions.data", body, options);
     } catch (error) {
       const cause = signal.aborted ? signal.reason : error;
       if (codeOf(cause) === "too_large") throw cause;
-      throw new MycnetError("unavailable", `on "${owner}": ${textOf(cause)}`, { cause });
+      throw new MycnetError("unavailable", `on "${node}": ${textOf(cause)}`, { cause });
     }
   }
 
@@ -579,6 +599,22 @@ class ShardClient {
         : `Check \`mycnet status\` and \`mycnet sessions ${this.type}\`.`,
     });
   }
+}
+
+function attemptLimitMs({ kind, sinceMs, timeoutMs }: RetryState, nowMs: number): number {
+  const leftMs = Math.max(Math.min(timeoutMs, minAttemptMs), sinceMs + timeoutMs - nowMs);
+  return Math.min(kind === "bulk" ? bulkMs : attemptMs, leftMs);
+}
+
+/** Returns the results in a host's response, or throws the error in it. */
+function decodeResults(node: string, encoded: Uint8Array): readonly unknown[] {
+  const response = decodeViews(encoded) as DataResponse;
+  if ("results" in response) return response.results;
+  const { code, message, remedy, reason } = response;
+  throw new MycnetError(code, `on "${node}": ${message}`, {
+    remedy,
+    details: reason && { reason },
+  });
 }
 
 function isBulk(request: string): boolean {

@@ -45,18 +45,25 @@ const lagFactor = 4;
 class Subscriber {
   /** Names its session in messages. */
   readonly session: string;
+  /** The key whose events it follows. */
+  readonly key: string;
   #queue: { readonly sequence: number; readonly value: Uint8Array }[] = [];
   #bytes = 0;
   /** Set once the stream has ended, with an error or without. */
   #end: { readonly error?: CallError | undefined } | undefined;
   #wake: (() => void) | undefined;
 
-  constructor(session: string) {
+  constructor(session: string, key: string) {
     this.session = session;
+    this.key = key;
+  }
+
+  get hasEnded(): boolean {
+    return this.#end !== undefined;
   }
 
   push(sequence: number, value: Uint8Array): void {
-    if (this.#end !== undefined) return;
+    if (this.hasEnded) return;
     this.#queue.push({ sequence, value });
     const count = this.#queue.length;
     this.#bytes += value.length;
@@ -80,7 +87,7 @@ class Subscriber {
   async next(): Promise<{ done?: boolean; value?: Item }> {
     while (this.#queue.length === 0) {
       if (this.#end?.error !== undefined) throw this.#end.error;
-      if (this.#end !== undefined) return { done: true };
+      if (this.hasEnded) return { done: true };
       await new Promise<void>((resolve) => this.#wake = resolve);
     }
     const { sequence, value } = this.#queue.shift()!;
@@ -121,39 +128,42 @@ export class Subscriptions {
    * @param row the row to follow, if that is not the session's own, as for an engine.
    */
   open(name: string, after: number | undefined, row?: FollowedRow): AsyncIterable<Item> {
-    const key = row?.key ?? name;
-    const subscriber = new Subscriber(`${this.#type}/${name}`);
+    const subscriber = new Subscriber(`${this.#type}/${name}`, row?.key ?? name);
     let isStarted = false;
-    let isClosed = false;
-    const start = async (): Promise<{ value?: Item }> => {
-      isStarted = true;
-      // Wait for the earlier changes to commit, so that the marker's position includes their
-      // events.
-      await this.#term.answer(undefined);
-      if (this.#term.primary.signal.aborted) throw this.#term.notOwner(false);
-      if (isClosed) return {};
-      const sequence = this.#replayAndRegister(key, after, subscriber);
-      const feed = this.#feeds.getOrInsertComputed(key, () => this.#host.id());
-      const hasEnded = await row?.hasEnded();
-      if (!hasEnded) return { value: { sequence, marker: true, feed } };
-      subscriber.end();
-      return { value: { sequence, marker: true } };
-    };
     return new CancellableIterator<Item>({
       next: async () => {
-        if (!isStarted) return await start();
+        if (!isStarted) {
+          isStarted = true;
+          return await this.#start(subscriber, after, row);
+        }
         const item = await subscriber.next();
         // The consumer of a finished iterator does not call `close`.
-        if (item.done) this.#remove(key, subscriber);
+        if (item.done) this.#remove(subscriber);
         return item;
       },
       close: () => {
-        isClosed = true;
         subscriber.end();
-        this.#remove(key, subscriber);
+        this.#remove(subscriber);
         return Promise.resolve();
       },
     });
+  }
+
+  /** Registers a subscriber and returns its marker, or nothing if it was closed meanwhile. */
+  async #start(
+    subscriber: Subscriber,
+    after: number | undefined,
+    row: FollowedRow | undefined,
+  ): Promise<{ value?: Item }> {
+    await this.#term.untilCommitted(); // The marker's position must include all earlier events.
+    if (this.#term.primary.signal.aborted) throw this.#term.notOwner(false);
+    if (subscriber.hasEnded) return {};
+    const sequence = this.#replayAndRegister(subscriber, after);
+    const feed = this.#feeds.getOrInsertComputed(subscriber.key, () => this.#host.id());
+    const isLive = !await row?.hasEnded();
+    if (isLive) return { value: { sequence, marker: true, feed } };
+    subscriber.end();
+    return { value: { sequence, marker: true } };
   }
 
   /** Delivers committed events, of which the last has the number `last`. */
@@ -175,7 +185,8 @@ export class Subscriptions {
     for (const key of this.#subscribers.keys()) this.end(key);
   }
 
-  #remove(key: string, subscriber: Subscriber): void {
+  #remove(subscriber: Subscriber): void {
+    const { key } = subscriber;
     const subscribers = this.#subscribers.get(key);
     subscribers?.delete(subscriber);
     if (subscribers?.size !== 0) return;
@@ -187,7 +198,8 @@ export class Subscriptions {
    * Queues the retained events and registers the subscriber, atomically. Returns the marker's
    * position.
    */
-  #replayAndRegister(key: string, after: number | undefined, subscriber: Subscriber): number {
+  #replayAndRegister(subscriber: Subscriber, after: number | undefined): number {
+    const { key } = subscriber;
     const { copy } = this.#term;
     const stored = copy.get(recordRow(key));
     const range = stored && decodeRecord(stored).events;

@@ -4,7 +4,7 @@
  *
  * Reads see uncommitted changes, so the next call need not wait for a commit. In return, no result
  * may leave the node until everything that it could have seen is committed. `answer` and `fail`
- * wait for that, and `answer(null)` is the usual way to wait for all changes so far.
+ * wait for that, and so does `untilCommitted`.
  *
  * A change is `append`ed to the log and the overlay. Once it is committed, `apply` moves it from
  * the overlay to the copy and tells the term's _parts_, such as the outbox and the indexes. A
@@ -98,7 +98,7 @@ export class Term implements PrimaryTerm {
   readonly hooks: WriteHooks<Cause> = new WriteHooks();
   /** True if changes are recorded in a history, which needs their causes. */
   keepsHistory = false;
-  readonly #type: string;
+  readonly #typeName: string;
   readonly #host: Host;
   readonly #parts: TermPart[] = [];
   /**
@@ -122,7 +122,7 @@ export class Term implements PrimaryTerm {
     layout?: ShardLayout,
   ) {
     this.layout = layout;
-    this.#type = type.name;
+    this.#typeName = type.name;
     this.#host = type.host;
     this.primary = primary;
     this.copy = copy;
@@ -195,9 +195,7 @@ export class Term implements PrimaryTerm {
 
   /** Like `ShardCopy.scan`, but includes uncommitted writes. */
   scan(range: RowRange): Generator<LiveRow> {
-    const writes = sortedKeys(this.#pendingRows.keys(), range).map((it) =>
-      this.#pendingRows.get(it)!
-    );
+    const writes = this.#pendingRowsIn(range);
     return overlay(this.copy.scan(range), writes);
   }
 
@@ -208,10 +206,12 @@ export class Term implements PrimaryTerm {
 
   /** Like `scan`, from the end of the range. */
   scanBackward(range: RowRange): Generator<LiveRow> {
-    const writes = sortedKeys(this.#pendingRows.keys(), range).map((it) =>
-      this.#pendingRows.get(it)!
-    );
-    return overlay(this.copy.scanBackward(range), writes.reverse(), true);
+    const writes = this.#pendingRowsIn(range).reverse();
+    return overlay(this.copy.scanBackward(range), writes, true);
+  }
+
+  #pendingRowsIn(range: RowRange): Row[] {
+    return sortedKeys(this.#pendingRows.keys(), range).map((it) => this.#pendingRows.get(it)!);
   }
 
   /** The keys of the rows that have an uncommitted change. */
@@ -290,11 +290,15 @@ export class Term implements PrimaryTerm {
   append(given: PendingChange, cause?: Cause): void {
     if (this.restore.phase === "frozen") throw this.refuse(this.notOwner(true));
     const change = this.hooks.run(given, cause);
-    const { receipt } = change;
     const bytes = sizeOf(change);
     this.#checkRoom(change, bytes);
+    this.#addToLog(change);
+    this.#addToOverlay(change, bytes);
+  }
+
+  /** Small changes share an entry, for which the log reserves room. A large one gets its own. */
+  #addToLog(change: PendingChange): void {
     const { primary } = this;
-    // Small changes share an entry, for which the log reserves room. A large one gets its own.
     const isBatched = this.#callLog(() => primary.reserve(entryBytesOf(change), this.#takeBatch));
     if (isBatched) {
       this.#batch ??= new ChangeBatch();
@@ -304,12 +308,29 @@ export class Term implements PrimaryTerm {
       const sequence = this.#callLog(() => primary.append(copyOf(entry)));
       this.#pendingChanges.set(sequence, [change]);
     }
-    for (const row of change.rows) this.#pendingRows.set(row.key, row);
+  }
+
+  #addToOverlay({ rows, receipt }: Change, bytes: number): void {
+    for (const row of rows) this.#pendingRows.set(row.key, row);
     this.pendingBytes += bytes;
     if (receipt === undefined) return;
     const others = this.#pendingReceipts.get(receipt.sequence);
     if (others === undefined) this.#pendingReceipts.set(receipt.sequence, [receipt]);
     else others.push(receipt);
+  }
+
+  #removeFromOverlay(change: Change): void {
+    const { rows, receipt } = change;
+    this.pendingBytes -= sizeOf(change);
+    for (const row of rows) {
+      // A later uncommitted write of the row is another object, and must stay in the overlay.
+      const isLatestWrite = this.#pendingRows.get(row.key) === row;
+      if (isLatestWrite) this.#pendingRows.delete(row.key);
+    }
+    if (receipt === undefined) return;
+    const receipts = this.#pendingReceipts.get(receipt.sequence)!;
+    if (receipts.length === 1) this.#pendingReceipts.delete(receipt.sequence);
+    else receipts.shift();
   }
 
   /** Like `append`, for rows of a restore. `read` may see them only once they are committed. */
@@ -355,7 +376,7 @@ export class Term implements PrimaryTerm {
 
   /** Waits between two steps of a scan: for their commit, for room, and while calls run. */
   async pause(): Promise<void> {
-    await this.answer(null);
+    await this.untilCommitted();
     await this.copy.untilRoom();
     await yieldToEventLoop(this.#host);
   }
@@ -367,7 +388,7 @@ export class Term implements PrimaryTerm {
 
   /** Calls `append` once the log is not busy. The check and the call are atomic among waiters. */
   async whenLogHasRoom<T>(append: () => T): Promise<T> {
-    for (let waits = 0; waits < maxLogWaits && this.isLogBusy; waits++) await this.answer(null);
+    for (let waits = 0; waits < maxLogWaits && this.isLogBusy; waits++) await this.untilCommitted();
     return append();
   }
 
@@ -376,20 +397,13 @@ export class Term implements PrimaryTerm {
     const changes = this.#pendingChanges.get(sequence);
     if (changes === undefined) return undefined;
     this.#pendingChanges.delete(sequence);
-    for (const change of changes) {
-      const { rows, receipt } = change;
-      this.pendingBytes -= sizeOf(change);
-      for (const row of rows) {
-        // A later uncommitted write of the row is another object, and must stay in the overlay.
-        const isLatestWrite = this.#pendingRows.get(row.key) === row;
-        if (isLatestWrite) this.#pendingRows.delete(row.key);
-      }
-      if (receipt === undefined) continue;
-      const receipts = this.#pendingReceipts.get(receipt.sequence)!;
-      if (receipts.length === 1) this.#pendingReceipts.delete(receipt.sequence);
-      else receipts.shift();
-    }
+    for (const change of changes) this.#removeFromOverlay(change);
     return changes;
+  }
+
+  /** Resolves once all changes so far are committed. */
+  untilCommitted(): Promise<null> {
+    return this.answer(null);
   }
 
   /** Resolves with a result once everything that it may depend on is committed. */
@@ -438,7 +452,7 @@ export class Term implements PrimaryTerm {
 
   /** Returns the error that makes the caller retry on the next primary. */
   notOwner(mayHaveRun: boolean): CallError {
-    const shard = `shard ${this.primary.shard} of ${this.#type}`;
+    const shard = `shard ${this.primary.shard} of ${this.#typeName}`;
     return notOwner(`this node is no longer the primary of ${shard}`, mayHaveRun);
   }
 
@@ -470,19 +484,20 @@ export class Term implements PrimaryTerm {
     const { copy, pendingBytes } = this;
     // The log has a limit too, but it sees large rows only as differences from their old values.
     if (pendingBytes + bytes > maxPendingBytes) {
-      const message = `${this.#type} has ${pendingBytes} bytes of changes waiting to be replicated`;
+      const message =
+        `${this.#typeName} has ${pendingBytes} bytes of changes waiting to be replicated`;
       throw new CallError("overloaded", message);
     }
     if (copy.isBacklogged) {
       copy.flushSoon();
       const why = copy.problem ?? "the disk cannot keep up";
-      throw new CallError("unavailable", `${this.#type} refuses changes: ${why}`);
+      throw new CallError("unavailable", `${this.#typeName} refuses changes: ${why}`);
     }
     if (receipt === undefined || copy.receipts.bytes < receiptLimits.bytes) return;
     copy.receipts.acknowledge(receipt.client, receipt.acknowledged);
     copy.receipts.expire(time);
     if (copy.receipts.bytes < receiptLimits.bytes) return;
-    const message = `${this.#type} holds ${copy.receipts.bytes} bytes of results for retries`;
+    const message = `${this.#typeName} holds ${copy.receipts.bytes} bytes of results for retries`;
     const remedy = "Return smaller results from calls that change state, or use shorter timeouts.";
     throw new CallError("overloaded", message, { remedy });
   }
