@@ -81,6 +81,8 @@ const minPlacementWaitMs = 5000;
  * The priority once a transaction holds locks, so that an overloaded host refuses new ones first.
  */
 const lockHolderPriority: Priority = "high";
+/** The xid of a control call that needs none. */
+const noXid = "";
 /** Asks for a client whose methods take the session's address as a third argument. */
 const keyed: ProgramClientOptions = { keyed: true };
 
@@ -152,7 +154,7 @@ async function callBranch(
 ): Promise<unknown> {
   const { definition, options } = call;
   const key = storedKeyOf(call.key);
-  const ambient = admitCall(context, `${definition.name}/${key}`, options);
+  const parent = admitCall(context, `${definition.name}/${key}`, options);
   const routes = dependencies.log.routes(definition.name);
   const placedBy = placementKey(placementOf(definition), key);
   const shard = routes.shardOf(placedBy) ?? await awaitShard(dependencies, context, call, placedBy);
@@ -161,14 +163,18 @@ async function callBranch(
   let branch = branches.get(name);
   if (branch === undefined) {
     const term = routes.term(shard);
-    branch = new ShardBranch(context, call, ambient, term && termId(term));
+    branch = new ShardBranch(context, call, parent, term && termId(term));
     branches.set(name, branch);
     context.enlist(name, branch);
   }
   const holdsLocks = branches.values().some((it) => it.hasSucceeded);
-  const isRaised = holdsLocks && (options?.priority ?? ambient.priority) === "normal";
-  const sent = isRaised ? { ...call, options: { ...options, priority: lockHolderPriority } } : call;
-  return await branch.call(sent, ambient);
+  return await branch.enqueue(holdsLocks ? asLockHolder(call, parent) : call, parent);
+}
+
+/** Raises a call's priority to `lockHolderPriority`, if it has the normal one. */
+function asLockHolder(call: BodyCall, parent: ParentCall): BodyCall {
+  if ((call.options?.priority ?? parent.priority) !== "normal") return call;
+  return { ...call, options: { ...call.options, priority: lockHolderPriority } };
 }
 
 /**
@@ -264,19 +270,19 @@ async function awaitShard(
 class ShardBranch implements RemoteBranch, DecidingBranch {
   readonly #context: RemoteBranchContext;
   /** The branch's first call. Its key routes the control calls to the shard. */
-  readonly #first: BodyCall;
+  readonly #firstCall: BodyCall;
   /** The first call's metadata. Control calls carry it too, to pass the same middleware. */
   readonly #metadata: ParentCall["metadata"];
   /** Settles when all calls so far have ended. */
   #allCallsEnded: Promise<unknown> | undefined;
   /** The number of the latest call, from 1. */
-  #number = 0;
+  #latestNumber = 0;
   /** The number of the last call that may have run, or 0. */
-  #previous = 0;
+  #lastRunNumber = 0;
   /** How many calls have succeeded. */
-  #succeeded = 0;
+  #successCount = 0;
   /** The only term in which the branch may start. Without one, it cannot be the decider. */
-  #term: string | undefined;
+  #boundTerm: string | undefined;
   /** The rows that the branch's commit adds to the shard's outbox. */
   #outboxRows: readonly string[] = [];
   /** The `commit` call. The deciding shard has none. */
@@ -286,30 +292,30 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
   constructor(
     context: RemoteBranchContext,
     first: BodyCall,
-    ambient: ParentCall,
+    parent: ParentCall,
     term: string | undefined,
   ) {
     this.#context = context;
-    this.#first = first;
-    this.#metadata = { ...ambient.metadata, ...first.options?.metadata, [awaitsDelivery]: "1" };
-    this.#term = term;
+    this.#firstCall = first;
+    this.#metadata = { ...parent.metadata, ...first.options?.metadata, [awaitsDelivery]: "1" };
+    this.#boundTerm = term;
   }
 
   get decider(): DecidingBranch | undefined {
-    return this.#term === undefined ? undefined : this;
+    return this.#boundTerm === undefined ? undefined : this;
   }
 
   get lineage(): string {
-    return lineageOf(this.#term!);
+    return lineageOf(this.#boundTerm!);
   }
 
   get hasSucceeded(): boolean {
-    return this.#succeeded > 0;
+    return this.#successCount > 0;
   }
 
   /** Sends a call of the body, once the branch's earlier calls have ended. */
-  call(call: BodyCall, ambient: ParentCall): Promise<unknown> {
-    const send = () => this.#send(call, ambient);
+  enqueue(call: BodyCall, parent: ParentCall): Promise<unknown> {
+    const send = () => this.#sendBodyCall(call, parent);
     this.#allCallsEnded = this.#allCallsEnded === undefined
       ? send()
       : this.#allCallsEnded.then(send, send);
@@ -318,7 +324,7 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
 
   async prepare(xid: string): Promise<void> {
     try {
-      await this.#sendStep(["prepare", xid], Math.max(1, this.#context.deadline()));
+      await this.#sendCommitStep(["prepare", xid], this.#timeLeftMs);
     } catch (error) {
       if (isBranchLost(error) || codeOf(error) === "link_lost") this.#context.retry(error);
       throw error;
@@ -326,7 +332,7 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
   }
 
   commit(xid: string): Promise<void> {
-    this.#committing = this.#sendStep(["commit", xid], defaultTimeoutMs);
+    this.#committing = this.#sendCommitStep(["commit", xid], defaultTimeoutMs);
     return this.#committing;
   }
 
@@ -335,24 +341,24 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
    */
   delivered(): Promise<unknown> | undefined {
     if (this.#outboxRows.length === 0) return undefined;
-    const control: Control = ["await", "", this.#outboxRows as string[]];
+    const control: Control = ["await", noXid, this.#outboxRows as string[]];
     return Promise.resolve(this.#committing)
-      .then(() => this.#sendControl(control, Math.max(1, this.#context.deadline())));
+      .then(() => this.#sendControl(control, this.#timeLeftMs));
   }
 
   /** Returns false if the branch had already lost its locks. */
   async abort(): Promise<boolean> {
-    return await this.#sendControl(["abort", ""], defaultTimeoutMs) === true;
+    return await this.#sendControl(["abort", noXid], defaultTimeoutMs) === true;
   }
 
   async decide(xid: string, others: readonly string[], timeoutMs: number): Promise<void> {
     try {
-      await this.#sendStep(["decide", xid, others as string[]], timeoutMs);
+      await this.#sendCommitStep(["decide", xid, others as string[]], timeoutMs);
     } catch (error) {
       if (isBranchLost(error)) this.#context.retry(error);
       if (isAborted(error)) throw error;
       // The outcome is unknown. But if an abort still finds the branch, it has not committed.
-      const foundBranch = await this.#sendControl(["abort", ""], abortMs).catch(() => false);
+      const foundBranch = await this.#sendControl(["abort", noXid], abortMs).catch(() => false);
       if (foundBranch === true) throw error;
       const message = `its deciding shard did not confirm the commit (${textOf(error)})`;
       throw new MycnetError("transaction_unknown", message, { cause: error });
@@ -360,34 +366,39 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
   }
 
   async forget(ids: readonly string[]): Promise<void> {
-    await this.#sendControl(["forget", "", ids as string[]], defaultTimeoutMs);
+    await this.#sendControl(["forget", noXid, ids as string[]], defaultTimeoutMs);
   }
 
-  async #send(call: BodyCall, ambient: ParentCall, restarts = 0): Promise<unknown> {
-    const { client, method, key, input, options } = call;
-    const context = this.#context;
-    this.#number++;
-    const number = this.#number;
+  /** The rest of the attempt's time, as a timeout, which must be positive. */
+  get #timeLeftMs(): number {
+    return Math.max(1, this.#context.deadline());
+  }
+
+  async #sendBodyCall(call: BodyCall, parent: ParentCall, restarts = 0): Promise<unknown> {
+    const { client, method, key, input } = call;
+    this.#latestNumber++;
+    const number = this.#latestNumber;
     // The wait for the lock is part of the call, so by default it may last the whole transaction.
-    const timeout = timeoutOf(call) ?? Math.max(1, context.deadline());
-    const own = options === undefined ? { timeout } : { ...options, timeout };
+    const timeout = timeoutOf(call) ?? this.#timeLeftMs;
+    const options = call.options === undefined ? { timeout } : { ...call.options, timeout };
     try {
-      const session = { key, transaction: this.#header() };
-      const result = await runIn(ambient, () => client[method](input, own, session));
-      this.#previous = number;
-      this.#succeeded++;
+      const address = { key, transaction: this.#header() };
+      const result = await runIn(parent, () => client[method](input, options, address));
+      this.#lastRunNumber = number;
+      this.#successCount++;
       return result;
     } catch (error) {
-      // The shard has refused the first call and named its present term. The body has seen nothing
-      // of the earlier term, so only this call is repeated.
+      // A shard in another term refuses the call, and names that term. If no call has run yet, the
+      // body has seen nothing of the earlier term, so only this call is repeated.
       const newTerm = termOf(error);
-      if (newTerm !== undefined && this.#previous === 0 && restarts < maxRestarts) {
-        this.#term = newTerm;
-        return await this.#send(call, ambient, restarts + 1);
+      const hasRunAnyCall = this.#lastRunNumber > 0;
+      if (newTerm !== undefined && !hasRunAnyCall && restarts < maxRestarts) {
+        this.#boundTerm = newTerm;
+        return await this.#sendBodyCall(call, parent, restarts + 1);
       }
-      if (partsOf(error, "mayHaveRun").mayHaveRun === true) this.#previous = number;
+      if (partsOf(error, "mayHaveRun").mayHaveRun === true) this.#lastRunNumber = number;
       // `retry` makes the whole body run again, even if it catches this error.
-      if (isBranchLost(error)) context.retry(error);
+      if (isBranchLost(error)) this.#context.retry(error);
       throw error;
     }
   }
@@ -396,7 +407,7 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
    * Sends a step of the commit, and checks its answer: middleware may hide a failure behind a
    * fallback.
    */
-  async #sendStep(control: Control, timeout: number): Promise<void> {
+  async #sendCommitStep(control: Control, timeout: number): Promise<void> {
     const answer = await this.#sendControl(control, timeout);
     if (answer === true) return;
     if (Array.isArray(answer) && answer.length > 0) {
@@ -410,12 +421,12 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
   }
 
   #sendControl(control: Control, timeout: number): Promise<ControlAnswer> {
-    const { client, key } = this.#first;
+    const { client, key } = this.#firstCall;
     const priority = this.hasSucceeded ? lockHolderPriority : "normal";
-    const own = { timeout, priority, metadata: this.#metadata };
-    const session = { key, transaction: this.#header() };
+    const options = { timeout, priority, metadata: this.#metadata };
+    const address = { key, transaction: this.#header() };
     return withoutCallContext(() =>
-      client[controlMethod](control, own, session) as Promise<ControlAnswer>
+      client[controlMethod](control, options, address) as Promise<ControlAnswer>
     );
   }
 
@@ -423,10 +434,10 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
     return formatHeader({
       id: this.#context.id,
       leftMs: this.#context.deadline(),
-      number: this.#number,
-      previous: this.#previous,
-      succeeded: this.#succeeded,
-      term: this.#term,
+      number: this.#latestNumber,
+      previous: this.#lastRunNumber,
+      succeeded: this.#successCount,
+      term: this.#boundTerm,
     });
   }
 }

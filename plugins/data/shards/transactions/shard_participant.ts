@@ -152,7 +152,7 @@ export class ShardParticipant {
     term.add({
       resume: () => {
         // One shard is enough to answer for the replaced ones.
-        if (term.primary.shard === 0 && !this.#replaced.isEmpty) this.#startRecovery();
+        if (term.primary.shard === 0 && !this.#replaced.isEmpty) this.#registerForRecovery();
       },
     });
     // Undefined if the shard has never stored anything for transactions, as opposed to empty.
@@ -163,7 +163,7 @@ export class ShardParticipant {
       this.#addPrepared(work);
       type.host.mark?.("transaction.branchInherited");
     }
-    if (found !== undefined) this.#startRecovery();
+    if (found !== undefined) this.#registerForRecovery();
     else if (term.primary.epoch > 1) this.#reportUnusedToRecovery();
     term.primary.signal.addEventListener("abort", () => this.close(), { once: true });
   }
@@ -181,8 +181,9 @@ export class ShardParticipant {
     // A shard that is about to move lets its branches finish, but holds back new ones.
     if (term.handlers.isMoving && !this.#branches.has(header.id)) {
       await runner.holdForMove?.(method, context);
-      if (!term.isOpen) throw term.notOwner(false);
+      this.#checkStillPrimary();
     }
+
     const branch = this.#branchOf(header, context) ?? this.#begin(header, context);
     // An earlier call still runs if this is its retry, or if the coordinator has given up on it.
     while (branch.running !== undefined) await branch.running;
@@ -191,10 +192,13 @@ export class ShardParticipant {
     if (isRetry && branch.result !== undefined) return await term.answer(branch.result.value);
     if (header.number < branch.number) throw branchLost("this call is a late duplicate");
     this.#checkCalls(branch, header);
+
     branch.number = header.number;
     branch.result = undefined;
-    const result = this.#run(runner, branch, method, input, context);
-    const ended = () => branch.running = undefined;
+    const result = this.#lockAndRun(runner, branch, method, input, context);
+    const ended = () => {
+      branch.running = undefined;
+    };
     branch.running = result.then(ended, ended);
     const value = await result.catch((error) => term.fail(error));
     return this.#mayAnswerAtOnce(header, context) ? value : await term.answer(value);
@@ -206,7 +210,7 @@ export class ShardParticipant {
    * waits if it depends on an uncommitted write.
    */
   #mayAnswerAtOnce(header: CallHeader, { sessionCall }: SessionCallContext): boolean {
-    if (header.term === undefined) return false;
+    if (!isBound(header)) return false;
     return !this.#dependencies.term.isChanging(sessionCall.key) && !this.#store.isCreating;
   }
 
@@ -238,7 +242,7 @@ export class ShardParticipant {
     }
     if (verb === "abort") {
       this.#abortUnprepared(header.id, "its coordinator aborted it");
-      this.#finishPrepared(work, false);
+      this.#finishPrepared(work, "abort");
       const hadLostLocks = (branch ?? work) === undefined && header.previous > 0;
       return term.answer(!hadLostLocks);
     }
@@ -246,7 +250,7 @@ export class ShardParticipant {
     if (branch !== undefined) {
       throw new CallError("invalid_argument", `transaction ${header.id} is not prepared`);
     }
-    this.#finishPrepared(work, true);
+    this.#finishPrepared(work, "commit");
     return term.answer(true);
   }
 
@@ -311,38 +315,13 @@ export class ShardParticipant {
     throw new CallError("permission_denied", message);
   }
 
-  /** Starts a branch and leaves its mark. @throws if it has started before. */
+  /** Starts a branch. @throws if it has started before. */
   #begin(header: CallHeader, context: SessionCallContext): Branch {
-    const { type, term, transactions } = this.#dependencies;
-    const { id, leftMs, previous } = header;
-    const { client, sequence, acknowledged } = context.sessionCall;
-    checkDurable(type.definition);
-    if (transactions.size === 0) {
-      const message = `the host of ${type.name} does not run the transactions plugin`;
-      throw new CallError("plugin_missing", message);
-    }
-    const isFirstCall = previous === 0;
-    const isBound = header.term !== undefined;
-    if (isFirstCall && isBound && header.term !== this.#termId) throw wrongTerm(this.#termId);
-    const mark = isBound
-      ? this.#boundMarks.find(client, sequence)
-      : term.resultOf(client, sequence);
-    const hasStartedBefore = !isFirstCall || this.#prepared.has(id) || mark !== undefined;
-    if (hasStartedBefore) throw branchGone();
-    if (this.#branches.size + this.#prepared.size + this.#store.decisions.size >= maxBranches) {
-      throw new CallError("overloaded", `${this.#name} has ${maxBranches} transactions already`);
-    }
-    const time = type.host.wallTime();
-    const expires = time + leftMs + markGraceMs;
-    const receipt = { client, sequence, acknowledged, expires, result: markResult };
-    if (isBound) {
-      this.#store.create();
-      this.#boundMarks.add(receipt);
-      this.#boundMarks.expire(time);
-    } else {
-      term.append({ time, rows: [], receipt });
-    }
-    this.#startRecovery();
+    const { type, term } = this.#dependencies;
+    const { id, leftMs } = header;
+    this.#checkMayBegin(header, context);
+    this.#leaveMark(header, context);
+    this.#registerForRecovery();
     const branch: Branch = {
       id,
       coordinator: context.caller.id,
@@ -361,7 +340,46 @@ export class ShardParticipant {
     return branch;
   }
 
-  async #run(
+  #checkMayBegin(header: CallHeader, context: SessionCallContext): void {
+    const { type, transactions } = this.#dependencies;
+    checkDurable(type.definition);
+    if (transactions.size === 0) {
+      const message = `the host of ${type.name} does not run the transactions plugin`;
+      throw new CallError("plugin_missing", message);
+    }
+    const isFirstCall = header.previous === 0;
+    if (isFirstCall && isBound(header) && header.term !== this.#termId) {
+      throw wrongTerm(this.#termId);
+    }
+    const hasMark = this.#hasMark(header, context);
+    const hasStartedBefore = !isFirstCall || this.#prepared.has(header.id) || hasMark;
+    if (hasStartedBefore) throw branchGone();
+    if (this.#branches.size + this.#prepared.size + this.#store.decisions.size >= maxBranches) {
+      throw new CallError("overloaded", `${this.#name} has ${maxBranches} transactions already`);
+    }
+  }
+
+  #hasMark(header: CallHeader, { sessionCall: { client, sequence } }: SessionCallContext): boolean {
+    if (isBound(header)) return this.#boundMarks.find(client, sequence) !== undefined;
+    return this.#dependencies.term.resultOf(client, sequence) !== undefined;
+  }
+
+  #leaveMark(header: CallHeader, { sessionCall }: SessionCallContext): void {
+    const { type, term } = this.#dependencies;
+    const { client, sequence, acknowledged } = sessionCall;
+    const time = type.host.wallTime();
+    const expires = time + header.leftMs + markGraceMs;
+    const receipt = { client, sequence, acknowledged, expires, result: markResult };
+    if (isBound(header)) {
+      this.#store.create();
+      this.#boundMarks.add(receipt);
+      this.#boundMarks.expire(time);
+    } else {
+      term.append({ time, rows: [], receipt });
+    }
+  }
+
+  async #lockAndRun(
     runner: TransactionRunner,
     branch: Branch,
     method: string,
@@ -423,6 +441,12 @@ export class ShardParticipant {
     throw branchLost("its type was resharded");
   }
 
+  #checkStillPrimary(): void {
+    const { term } = this.#dependencies;
+    const mayHaveRun = false;
+    if (!term.isOpen) throw term.notOwner(mayHaveRun);
+  }
+
   #checkLive(branch: Branch): void {
     if (this.#branches.get(branch.id) !== branch) throw branchLost("it has ended on this shard");
   }
@@ -440,7 +464,7 @@ export class ShardParticipant {
     // All the branch's calls were refused before they ran. Recovery will still wait for this shard.
     if (branch === undefined && header.previous === 0) {
       this.#store.create();
-      return this.#startRecovery();
+      return this.#registerForRecovery();
     }
     if (branch === undefined) throw branchGone();
     this.#checkCalls(branch, header);
@@ -556,13 +580,13 @@ export class ShardParticipant {
   }
 
   /** Commits or aborts prepared work, and releases its locks. */
-  #finishPrepared(work: PreparedWork | undefined, commit: boolean): void {
+  #finishPrepared(work: PreparedWork | undefined, outcome: "commit" | "abort"): void {
     if (work === undefined) return;
     const { counters } = this.#dependencies;
     this.#dependencies.type.host.mark?.("transaction.branchEnding");
-    if (commit) this.#store.commit(work, () => this.#notify(work.notices));
+    if (outcome === "commit") this.#store.commit(work, () => this.#notify(work.notices));
     else this.#store.abort(work.id);
-    if (commit && work.rows.length > 0) counters.changes++;
+    if (outcome === "commit" && work.rows.length > 0) counters.changes++;
     this.#prepared.delete(work.id);
     this.outcomes.release(work);
     this.#locks.recordEnd(work.id, this.#dependencies.type.host.now());
@@ -583,7 +607,7 @@ export class ShardParticipant {
    * coordinator may have recorded this shard. So even an unused shard registers, for a moment.
    */
   #reportUnusedToRecovery(): void {
-    this.#startRecovery();
+    this.#registerForRecovery();
     this.#recovery?.dispose();
     this.#recovery = undefined;
   }
@@ -591,44 +615,57 @@ export class ShardParticipant {
   /**
    * Registers this shard with transaction recovery, which finishes the work of failed coordinators.
    */
-  #startRecovery(): void {
+  #registerForRecovery(): void {
     const { type: { host }, term, transactions } = this.#dependencies;
     // A new shard of a resharding must wait: until the switch, an old shard has the same name.
     const awaitsSwitch = term.restore.phase === "loading" && term.restore.resharding !== undefined;
     if (this.#recovery !== undefined || awaitsSwitch) return;
-    const idOf = (xid: string) => this.#parseXid(xid)?.id ?? "";
-    const finish = async (xid: string, commit: boolean) => {
-      if (!term.isOpen) throw term.notOwner(false);
-      this.#finishPrepared(this.#prepared.get(idOf(xid)), commit);
-      if (commit) this.#store.forget([idOf(xid)]);
-      await term.answer(null);
-    };
-    const participant: DecidingParticipant = {
-      name: this.#name,
-      commit: (xid) => finish(xid, true),
-      abort: (xid) => finish(xid, false),
-      listPrepared: () =>
-        [...this.#prepared.values(), ...this.#store.decisions.values()].map((it) => it.xid),
-      decisionOf: (xid, aborts) => term.answer(this.#decisionOf(xid, aborts)),
-      hasReplaced: (lineage) => this.#replaced.has(lineage),
-      hasCommitted: (xid) => this.#store.hasCommitted(idOf(xid)),
-    };
     const stack = new DisposableStack();
     this.#recovery = stack;
-    stack.use(host.on(peerDown, ({ peer }) => {
-      for (const { id, coordinator } of [...this.#branches.values()]) {
-        if (coordinator === peer.id) {
-          this.#abortUnprepared(id, "the link to its coordinator was lost");
-        }
-      }
-    }));
+    stack.use(host.on(peerDown, ({ peer }) => this.#abortBranchesOf(peer.id)));
     if (this.#dependencies.signal.aborted) return;
+    const participant = this.#participantForRecovery();
     // `stack` unregisters synchronously. `each` ends later, when the next term may have registered.
     const each = transactions.each((it) => {
       return stack.disposed ? undefined : stack.use(it.register(participant));
     });
     stack.defer(() => void each[Symbol.asyncDispose]());
   }
+
+  #abortBranchesOf(lostCoordinator: string): void {
+    for (const { id, coordinator } of [...this.#branches.values()]) {
+      if (coordinator !== lostCoordinator) continue;
+      this.#abortUnprepared(id, "the link to its coordinator was lost");
+    }
+  }
+
+  /** Returns this shard as recovery calls it: by xid, and without a call's header. */
+  #participantForRecovery(): DecidingParticipant {
+    const { term } = this.#dependencies;
+    const idOf = (xid: string) => this.#parseXid(xid)?.id ?? "";
+    const untilCommitted = () => term.answer(null);
+    const finish = async (xid: string, outcome: "commit" | "abort") => {
+      this.#checkStillPrimary();
+      this.#finishPrepared(this.#prepared.get(idOf(xid)), outcome);
+      if (outcome === "commit") this.#store.forget([idOf(xid)]);
+      await untilCommitted();
+    };
+    return {
+      name: this.#name,
+      commit: (xid) => finish(xid, "commit"),
+      abort: (xid) => finish(xid, "abort"),
+      listPrepared: () =>
+        [...this.#prepared.values(), ...this.#store.decisions.values()].map((it) => it.xid),
+      decisionOf: (xid, aborts) => term.answer(this.#decisionOf(xid, aborts)),
+      hasReplaced: (lineage) => this.#replaced.has(lineage),
+      hasCommitted: (xid) => this.#store.hasCommitted(idOf(xid)),
+    };
+  }
+}
+
+/** True if only the term that the header names accepts the call. */
+function isBound(header: CallHeader): boolean {
+  return header.term !== undefined;
 }
 
 /** Returns the error for a branch that has started, but is no longer here. */
