@@ -45,14 +45,14 @@ export class CommitComparison implements RestoreComparison {
   /** The workflow's number of shards in the backup, once `add` has seen a row `meta`. */
   shards: number | undefined;
   /** The backup's unfinished runs, by number. `compare` removes those that are safe to restore. */
-  readonly #runs = new Map<number, Pick<RunRecord, "id" | "seed">>();
+  readonly #doubtfulRuns = new Map<number, Pick<RunRecord, "id" | "seed">>();
   /** The ids of the effects that the backup has, by the run's number. */
-  readonly #effects = new Map<number, Set<unknown>>();
+  readonly #backupEffects = new Map<number, Set<unknown>>();
 
   warning(workflow: string): string | undefined {
-    if (this.#runs.size === 0) return undefined;
-    const ids = this.#runs.values().take(maxNamedRuns).map((it) => JSON.stringify(it.id));
-    const unnamed = this.#runs.size - maxNamedRuns;
+    if (this.#doubtfulRuns.size === 0) return undefined;
+    const ids = this.#doubtfulRuns.values().take(maxNamedRuns).map((it) => JSON.stringify(it.id));
+    const unnamed = this.#doubtfulRuns.size - maxNamedRuns;
     const rest = unnamed > 0 ? ` and ${unnamed} more` : "";
     return `These runs of "${workflow}" may have committed a transaction or started a child since ` +
       `the backup: ${[...ids].join(", ")}${rest}. Each becomes stuck when it reaches its next ` +
@@ -65,33 +65,31 @@ export class CommitComparison implements RestoreComparison {
    */
   add([key, _stateVersion, state]: SessionImage): void {
     this.shards ??= shardsIn(key, state);
-    const effect = commitOf(key, state) ?? this.#childOf(key, state);
+    const effect = this.#effectOf(key, state);
     if (effect !== undefined) {
-      this.#effects.getOrInsertComputed(effect.run, () => new Set()).add(effect.id);
+      this.#backupEffects.getOrInsertComputed(effect.run, () => new Set()).add(effect.id);
     }
     const run = runOf(key, state);
     if (run === undefined) return;
-    if (isFinished(run)) this.#effects.delete(run.number);
-    else this.#runs.set(run.number, { id: run.id, seed: run.seed });
+    if (isFinished(run)) this.#backupEffects.delete(run.number);
+    else this.#doubtfulRuns.set(run.number, { id: run.id, seed: run.seed });
   }
 
   async compare(present: TypeShards): Promise<void> {
-    if (this.#runs.size === 0) return;
+    if (this.#doubtfulRuns.size === 0) return;
     for (const shard of present.all) {
-      const stillPresent = new Set<number>();
+      // A run that is gone is not comparable either, and so stays doubtful.
+      const comparable = new Set<number>();
       const withNewEffects = new Set<number>();
       const prefix = `${rowGroupOf(shard, present.all.length)}/`;
       for await (const [key, state] of rowsOf(present, shard, prefix)) {
-        const effect = commitOf(key, state) ?? this.#childOf(key, state);
-        const isNew = effect !== undefined && !this.#effects.get(effect.run)?.has(effect.id);
-        if (isNew && this.#runs.has(effect.run)) withNewEffects.add(effect.run);
+        const effect = this.#effectOf(key, state);
+        if (effect !== undefined && this.#isNew(effect)) withNewEffects.add(effect.run);
         const run = runOf(key, state);
-        // A run that is gone, or was marked by an earlier restore, cannot be shown to be safe.
-        if (run === undefined || run.mayRepeat) continue;
-        // After an earlier restore, another run may have this number. The seed tells them apart.
-        if (this.#runs.get(run.number)?.seed === run.seed) stillPresent.add(run.number);
+        if (run !== undefined && this.#isComparable(run)) comparable.add(run.number);
       }
-      for (const number of stillPresent.difference(withNewEffects)) this.#runs.delete(number);
+      const safe = comparable.difference(withNewEffects);
+      for (const number of safe) this.#doubtfulRuns.delete(number);
     }
   }
 
@@ -101,14 +99,31 @@ export class CommitComparison implements RestoreComparison {
   mark(image: SessionImage): SessionImage {
     const [key, stateVersion, state, ...rest] = image;
     const run = runOf(key, state);
-    if (run === undefined || !this.#runs.has(run.number)) return image;
+    if (run === undefined || !this.#doubtfulRuns.has(run.number)) return image;
     return [key, stateVersion, encode(runLayout.pack({ ...run, mayRepeat: true })), ...rest];
   }
 
-  /** Returns the started child in a step's row, if the step belongs to one of the compared runs. */
-  #childOf(key: string, state: Uint8Array): Effect | undefined {
+  /** True if a doubtful run has had an effect since the backup. */
+  #isNew({ run, id }: Effect): boolean {
+    return this.#doubtfulRuns.has(run) && !this.#backupEffects.get(run)?.has(id);
+  }
+
+  /**
+   * True if a present run shows all effects of a doubtful one. An earlier restore may have made it
+   * forget some, or have given its number to another run, which the seed tells apart.
+   */
+  #isComparable({ number, seed, mayRepeat }: RunRecord): boolean {
+    return !mayRepeat && this.#doubtfulRuns.get(number)?.seed === seed;
+  }
+
+  #effectOf(key: string, state: Uint8Array): Effect | undefined {
+    return commitOf(key, state) ?? this.#startedChildOf(key, state);
+  }
+
+  /** Returns the started child in a step's row, if the step belongs to one of the doubtful runs. */
+  #startedChildOf(key: string, state: Uint8Array): Effect | undefined {
     const run = Number(rowKeys.step.exec(key)?.groups?.run);
-    const packed = this.#runs.has(run) ? tryDecode(state) : undefined;
+    const packed = this.#doubtfulRuns.has(run) ? tryDecode(state) : undefined;
     if (!Array.isArray(packed)) return undefined;
     const { kind, target, sent } = stepLayout.unpack(packed) as StepRecord;
     return kind === "child" && sent !== undefined ? { run, id: target?.id } : undefined;

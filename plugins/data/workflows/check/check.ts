@@ -77,20 +77,13 @@ function versionsOf(code: readonly WorkflowCode[]): Map<string, Versions> {
 
 /** Returns what the new code would do to a run, or undefined if the run would simply go on. */
 async function checkRun(
-  { workflow: name, record, steps, takenAt }: BackupRun,
+  run: BackupRun,
   versions: Versions,
   pause: Pause,
 ): Promise<Verdict | undefined> {
-  // A run that has not begun may move up to the next version that the code has.
-  const number = hasBegun(record, steps) ? record.version : versionFrom(versions, record.version);
-  const version = versions.get(number ?? record.version);
-  if (version === undefined) return blockedVerdict(`the code has no version ${record.version}`);
-  // A string is the reason why the input cannot be read.
-  const input = readInput(version.definition, record);
-  if (typeof input === "string") return blockedVerdict(input);
-  const parsed = { ...record, ...inputOf(input) };
-  const stored = { workflow: { name }, store: { time: takenAt }, record: parsed, steps };
-  const dry = new DryRun(stored, version, pause);
+  const { workflow: name, record, steps } = run;
+  const dry = dryRunOf(run, versions, pause);
+  if (!(dry instanceof DryRun)) return dry;
   const { replay } = dry;
   await dry.start();
   const change = unsafeChange(replay, record, steps);
@@ -106,28 +99,47 @@ async function checkRun(
   return added.length > 0 ? { outcome: "runsNewStep", reason: describeAdded(added) } : undefined;
 }
 
-/** Leads the body past the steps that a deploy has added, and returns those with effects. */
+/** Returns a run's replay by the new code, or a verdict if that code cannot begin it. */
+function dryRunOf(
+  { workflow: name, record, steps, takenAt }: BackupRun,
+  versions: Versions,
+  pause: Pause,
+): DryRun | Verdict {
+  // A run that has not begun may move up to the next version that the code has.
+  const number = hasBegun(record, steps) ? record.version : versionFrom(versions, record.version);
+  const version = versions.get(number ?? record.version);
+  if (version === undefined) return blockedVerdict(`the code has no version ${record.version}`);
+  const input = readInput(version.definition, record);
+  const isUnreadable = typeof input === "string";
+  if (isUnreadable) return blockedVerdict(input);
+  const parsed = { ...record, ...inputOf(input) };
+  const stored = { workflow: { name }, store: { time: takenAt }, record: parsed, steps };
+  return new DryRun(stored, version, pause);
+}
+
+/** Leads the body past the steps that a deploy has added, and returns new steps with effects. */
 async function followAdditions(dry: DryRun, guard: RenameGuard): Promise<StepRecord[]> {
   const { replay, record } = dry;
-  const open: StepRecord[] = [];
-  const added: StepRecord[] = [];
+  const needingPlaceholder: StepRecord[] = [];
+  const newWithEffects: StepRecord[] = [];
   for (let count = 0; count < maxAddedSteps; count++) {
     await guard.review();
-    if (replay.mismatch !== undefined) return added;
+    if (replay.mismatch !== undefined) return newWithEffects;
     // A run that is ending starts new steps only on its way to a step that it must undo.
     const startsSteps = !record.ending || replay.unreached.values().some(needsUndo);
-    if (!startsSteps) return added;
-    const firstNew = dry.steps.length;
+    if (!startsSteps) return newWithEffects;
+    const knownSteps = dry.steps.length;
     for (const step of dry.takeOpenedSteps()) {
-      if (step.index >= firstNew && hasEffects(step)) added.push(step);
-      if (step.change === "added") open.push(step);
+      const isNew = step.index >= knownSteps;
+      if (isNew && hasEffects(step)) newWithEffects.push(step);
+      if (step.change === "added") needingPlaceholder.push(step);
     }
-    const next = open.shift();
+    const next = needingPlaceholder.shift();
     if (next === undefined || replay.end !== undefined) break;
     await dry.assume(next, anyValue());
   }
   await guard.reviewUndos();
-  return added;
+  return newWithEffects;
 }
 
 function blockedVerdict(reason: string): Verdict {

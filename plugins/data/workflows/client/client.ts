@@ -30,7 +30,7 @@ import { isInProgress } from "../requests/bulk_wire.ts";
 import type { Connection } from "../requests/connection.ts";
 import { fieldMetadata } from "../requests/sent_fields.ts";
 import { infoOf, summaryOf } from "../requests/views.ts";
-import type { Requests, SignalRequest } from "../requests/wire.ts";
+import type { ReplyAnswer, Requests, SignalRequest } from "../requests/wire.ts";
 import { fromEncodedRun } from "../state/encoded_run.ts";
 import { isFinished, runLabel, runStates, type StepRecord, type Target } from "../state/records.ts";
 import { restoredError, startRule } from "../state/values.ts";
@@ -53,8 +53,8 @@ export function runClient(
   definition: WorkflowDefinition,
   id: string,
 ): RunClient {
-  const { name, workflow: { version } } = definition;
-  const run = { name, id };
+  const { version } = definition.workflow;
+  const run = { name: definition.name, id };
   const client: RunClient = shortLived<RunClient>({
     id,
     async start(input, options = {}) {
@@ -85,10 +85,10 @@ export function runClient(
       const { start, idempotencyKey } = options;
       const metadata = fieldMetadata(definition, start, { name, value });
       await outlastMove<unknown>(idempotencyKey, (attempt) => {
-        const options = { ...attempt, metadata };
-        if (start === undefined) return connection.request(run, "signal", { name, value }, options);
+        const sent = { ...attempt, metadata };
+        if (start === undefined) return connection.request(run, "signal", { name, value }, sent);
         const request = { name, value, start: { ...start, version } };
-        return signalOrStart(connection, run, request, options);
+        return signalOrStart(connection, run, request, sent);
       });
     },
     async request(name, value, options = {}) {
@@ -178,15 +178,16 @@ async function sendRequest(
   const { ticket } = start === undefined
     ? await connection.request(run, "request", { name, value }, options)
     : await signalOrStart(connection, run, { name, value, start, wantsReply: true }, options);
-  const answer = await longPoll(
-    connection,
-    untilMs - connection.host.now(),
-    signal,
-    async (options) => {
-      const answer = await connection.request(run, "reply", { ticket }, options);
-      return answer.state === "pending" ? undefined : answer;
-    },
-  );
+  const pollReply = async (pollOptions: SessionCallOptions) => {
+    const answer = await connection.request(run, "reply", { ticket }, pollOptions);
+    return answer.state === "pending" ? undefined : answer;
+  };
+  const answer = await longPoll(connection, untilMs - connection.host.now(), signal, pollReply);
+  return valueOfReply(run, name, answer);
+}
+
+/** @param answer undefined after the timeout. */
+function valueOfReply(run: Target, name: string, answer: ReplyAnswer | undefined): unknown {
   const label = runLabel(run.name, run.id);
   switch (answer?.state) {
     case "replied":

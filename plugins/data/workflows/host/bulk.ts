@@ -43,35 +43,42 @@ export function changePage(
   request: BulkRequest,
   change: (id: string) => boolean,
 ): BulkPage {
-  const { runs, runs: { store, workflow }, context } = call;
-  const { action, state, after } = request;
+  const { runs, context } = call;
+  const { action } = request;
   authorizeMethod(call, action === "count" ? "list" : `${action}Many`);
+  const page = changeUntilLimit(runs, request, change);
+  // This stores only the call's result. The changes of one long run may exceed a log entry, so the
+  // page is not atomic.
+  return page.changed === 0 ? page : runs.store.atomically(() => page, context);
+}
+
+/** Ends a page at its limit of changes, time or entries. The last page has no `next`. */
+function changeUntilLimit(
+  runs: ShardRuns,
+  request: BulkRequest,
+  change: (id: string) => boolean,
+): BulkPage {
+  const { host } = runs.workflow.parts;
+  const { action, state, after } = request;
   const wakesRuns = action === "retry" || (action === "cancel" && state !== "running");
   const isBusy = wakesRuns && hasLittleRoom(runs);
   const maxChanges = isBusy ? pageChanges.busy : pageChanges.idle;
-  const endMs = workflow.parts.host.now() + pageMs;
-  const entries = store.list(state, after, pageEntries);
-  const page: BulkPage = { matched: 0, changed: 0, next: undefined };
+  const endMs = host.now() + pageMs;
+  const entries = runs.store.list(state, after, pageEntries);
+  let matched = 0;
+  let changed = 0;
   for (const [position, id] of entries) {
     if (isSelected(runs.find(id), position, request)) {
-      page.matched++;
+      matched++;
       const isChanged = tryChange(change, id);
-      if (isChanged) page.changed++;
+      if (isChanged) changed++;
     }
-    const isExhausted = page.changed >= maxChanges || workflow.parts.host.now() >= endMs;
-    if (isExhausted) {
-      page.next = position;
-      page.isBusy = isBusy;
-      break;
-    }
+    const isExhausted = changed >= maxChanges || host.now() >= endMs;
+    if (isExhausted) return { matched, changed, next: position, isBusy };
   }
-  if (entries.length === pageEntries) {
-    const [lastPosition] = entries.at(-1)!;
-    page.next ??= lastPosition;
-  }
-  // This stores only the call's result. The changes of one long run may exceed a log entry, so the
-  // page is not atomic.
-  return page.changed === 0 ? page : store.atomically(() => page, context);
+  if (entries.length !== pageEntries) return { matched, changed, next: undefined };
+  const [lastPosition] = entries.at(-1)!;
+  return { matched, changed, next: lastPosition };
 }
 
 function isSelected(run: RunRecord | undefined, position: string, request: BulkRequest): boolean {

@@ -47,7 +47,14 @@ import { authorizeMessage, type Call } from "./call.ts";
 import { Deliveries, type StageContext } from "./deliveries.ts";
 import { gatewayMethods } from "./gateway_methods.ts";
 import { repairRuns } from "./repair.ts";
-import { prefetchRun, requests, requestsNeedingRun, scopeOf, shardRequests } from "./requests.ts";
+import {
+  prefetchRun,
+  requests,
+  requestsNeedingRun,
+  scopeOf,
+  type ShardCall,
+  shardRequests,
+} from "./requests.ts";
 import { ShardRuns } from "./shard_runs.ts";
 import { hasMessages } from "./staged_ids.ts";
 
@@ -101,10 +108,10 @@ export class HostedWorkflow implements WorkflowContext {
     this.parts = parts;
     this.#allow = JSON.stringify(allow);
     this.#authorizes = authorize !== undefined;
-    this.hosted = this.#host(allow);
+    this.hosted = this.#registerEngine(allow);
   }
 
-  #host(allow: HostWorkflowOptions["allow"]): Hosting {
+  #registerEngine(allow: HostWorkflowOptions["allow"]): Hosting {
     return requireShards(this.#dependencies.shards).hostEngine(this.#type, {
       start: (shard) => this.#engineOf(shard),
       newWork: ["start", "execute", "signalOrStart", "stage"],
@@ -314,35 +321,44 @@ export class HostedWorkflow implements WorkflowContext {
     if (!Object.hasOwn(requests, method)) {
       throw new CallError("invalid_argument", `${method} needs a transaction`);
     }
-    const { key: id, permit } = context.sessionCall;
+    const { key: id } = context.sessionCall;
     if (shardRequests.includes(method)) checkWholeShardKey(this.name, id, this.shardCount);
     const call = { runs, deliveries, policy, longPolls, context, receipt: context, id };
-    const answer = (): unknown => {
-      if (runs.store.refusal !== undefined) throw runs.store.refusal;
-      // An id that has lost its byte order mark may reach an existing run, but must create none.
-      if (context.sessionCall.isKeyMarked && !runs.find(call.id)) throw markedKeyError();
-      // A `permit` is the decision of `authorize` on a gateway's call, for one state of the run. If
-      // the run has changed since, `authorize` decides again, and this function starts over.
-      const state = permit && visibleState(runs, id);
-      if (permit?.covers(state) === false) {
-        return permit.renew(state).then(() => runs.shard.load([], context, answer));
-      }
-      if (permit?.refusal !== undefined) throw permit.refusal.error;
-      return requests[method as keyof typeof requests](call, input as never);
-    };
+    const handle = (): unknown => runHandler(call, method, input);
     try {
       const scope = scopeOf(method, id, input);
       const caughtUp = deliveries.beforeRequest(call, scope, requestsNeedingRun.includes(method));
       if (isQuery(method, input)) {
         await caughtUp;
-        return await runs.shard.query(`listings of ${this.name}`, context, answer);
+        return await runs.shard.query(`listings of ${this.name}`, context, handle);
       }
-      if (caughtUp === undefined) return await answer();
+      if (caughtUp === undefined) return await handle();
       await caughtUp;
-      // A retry of this call may have run during the wait, so it is deduplicated again.
-      return await runs.shard.load([], context, answer);
+      return await handleUnlessAnswered(call, handle);
     } finally {
       await runs.store.appended();
     }
   }
+}
+
+/** Runs a request's handler, unless the shard, the run's id or `authorize` refuses it. */
+function runHandler(call: ShardCall, method: string, input: unknown): unknown {
+  const { runs, id, context: { sessionCall: { isKeyMarked, permit } } } = call;
+  if (runs.store.refusal !== undefined) throw runs.store.refusal;
+  // An id that has lost its byte order mark may reach an existing run, but must create none.
+  if (isKeyMarked && !runs.find(id)) throw markedKeyError();
+  // A `permit` is the decision of `authorize` on a gateway's call, for one state of the run. If
+  // the run has changed since, `authorize` decides again, and this function starts over.
+  const state = permit && visibleState(runs, id);
+  if (permit?.covers(state) === false) {
+    const startOver = (): unknown => runHandler(call, method, input);
+    return permit.renew(state).then(() => handleUnlessAnswered(call, startOver));
+  }
+  if (permit?.refusal !== undefined) throw permit.refusal.error;
+  return requests[method as keyof typeof requests](call, input as never);
+}
+
+/** Follows a wait, during which a retry of the call may have run. Its stored result then counts. */
+function handleUnlessAnswered({ runs, context }: Call, handle: () => unknown): Promise<unknown> {
+  return runs.shard.load([], context, handle);
 }

@@ -9,11 +9,7 @@
  * Temporary `repair/<number>` rows mark the numbers of the surviving runs and signals, so that
  * orphaned rows can be found without keeping those numbers in memory.
  *
- * The methods are generators that yield between small pieces of work. In order, `run`:
- * 1. deletes the index rows that match no run, and reports the lost runs;
- * 2. repairs, lists and counts each surviving run;
- * 3. repairs the signals that wait for a run to start;
- * 4. deletes the orphaned rows, and rebuilds the index of replies.
+ * The methods are generators that yield between small pieces of work.
  */
 import { checkFormat } from "../../../shared/storage/formats.ts";
 import type { DamagedShard } from "../../shards/engines/engine.ts";
@@ -40,9 +36,18 @@ const positionLength = 11;
 const stuckReason = "the record of a step was lost with a damaged disk, so that step may or may " +
   "not have taken effect; a retry runs it again with the same idempotency key";
 
+interface StepFindings {
+  /** The indexes of the missing steps before the run's last one. */
+  readonly gaps: number[];
+  /** True if the run may have lost a step or a commit row, also one that leaves no gap. */
+  readonly isDamaged: boolean;
+  /** The number of outcomes that the run is known to have had. */
+  readonly outcomes: number;
+}
+
 /** Repairs all runs of a shard. */
 export function repairRuns(workflow: WorkflowContext, shard: DamagedShard): RepairSteps {
-  return new RunRepair(workflow, shard).run();
+  return new RunRepair(workflow, shard).repairShard();
 }
 
 class RunRepair {
@@ -62,24 +67,42 @@ class RunRepair {
     checkFormat("workflow runs", `shard ${shard.number}`, this.#meta.format);
   }
 
-  *run(): RepairSteps {
+  *repairShard(): RepairSteps {
     const table = this.#table;
     yield* this.#deleteAll("repair/");
-    yield* visitKeys(table, this.#lostKeys("run/"), (id) => this.#shard.report(this.#label(id)));
+    yield* this.#reportLostRuns();
+    for (const id of this.#keys("run/")) yield* this.#repairRun(table.get(`run/${id}`)!);
+    yield* this.#repairStagedMessages();
+    yield* this.#repairEarlySignals();
+    table.set("meta", this.#meta);
+    table.flush(undefined);
+    yield* this.#deleteOrphans();
+    yield* this.#rebuildReplyIndex();
+    yield* this.#deleteAll("trash/");
+    yield* this.#deleteAll("repair/");
+  }
+
+  /** Also deletes the index rows that match no run. */
+  *#reportLostRuns(): RepairSteps {
+    const report = (id: string): void => this.#shard.report(this.#label(id));
+    yield* visitKeys(this.#table, this.#lostKeys("run/"), report);
     for (const state of runStates) {
       yield* this.#visit(`${state}/`, (key) => this.#checkEntry(`${state}/${key}`));
     }
-    for (const id of this.#keys("run/")) yield* this.#repairRun(table.get(`run/${id}`)!);
-    yield* visitKeys(table, this.#lostKeys("staged/"), (key) => {
+  }
+
+  *#repairStagedMessages(): RepairSteps {
+    yield* visitKeys(this.#table, this.#lostKeys("staged/"), (key) => {
       const transaction = key.slice(0, key.lastIndexOf("."));
       this.#shard.report(`what the transaction ${transaction} sent to runs of "${this.#workflow}"`);
     });
     const [staged] = this.#keys("staged/");
     if (staged !== undefined) this.#meta.hasStaged = true;
-    yield* this.#repairEarlySignals();
-    table.set("meta", this.#meta);
-    table.flush(undefined);
-    // Delete the rows whose run is gone.
+  }
+
+  /** Deletes the rows whose run is gone. */
+  *#deleteOrphans(): RepairSteps {
+    const table = this.#table;
     for (const prefix of ["step/", "commit/", "signal/"]) {
       yield* this.#visit(prefix, (key) => {
         // Each of these keys starts with a run's or a signal's number.
@@ -90,14 +113,15 @@ class RunRepair {
     yield* this.#visit("status/", (id) => {
       if (table.get(`run/${id}`) === undefined) table.set(`status/${id}`, undefined);
     });
-    // Rebuild the index by which replies expire.
+  }
+
+  /** Rebuilds the index by which replies expire. */
+  *#rebuildReplyIndex(): RepairSteps {
     yield* this.#deleteAll("replies/");
     yield* this.#visit("reply/", (ticket) => {
-      const reply = table.get<Reply>(`reply/${ticket}`)!;
-      table.set(expiryRowOf(ticket, reply), [ticket, reply.expiresAt]);
+      const reply = this.#table.get<Reply>(`reply/${ticket}`)!;
+      this.#table.set(expiryRowOf(ticket, reply), [ticket, reply.expiresAt]);
     });
-    yield* this.#deleteAll("trash/");
-    yield* this.#deleteAll("repair/");
   }
 
   *#repairEarlySignals(): RepairSteps {
@@ -144,10 +168,8 @@ class RunRepair {
     yield;
   }
 
-  /** Finds the missing steps before a run's last one, and whether it has lost any record at all. */
-  *#inspectSteps(
-    run: RunRecord,
-  ): Generator<void, { gaps: number[]; isDamaged: boolean; outcomes: number }> {
+  /** Finds out what a run has lost, and makes its surviving job steps watch their queues again. */
+  *#inspectSteps(run: RunRecord): Generator<void, StepFindings> {
     const prefix = `step/${run.number}.`;
     const found = new Set<number>();
     // If the damage hides which rows are gone, any unfinished run may have lost its last step.
@@ -163,13 +185,17 @@ class RunRepair {
       outcomes = Math.max(outcomes, countOutcomes([step]));
       const isWatchedJob = step.kind === "job" && step.watchEpoch !== undefined;
       if (isWatchedJob && step.target) this.#watchAgain(step.target.name);
-      // Only its commit row tells whether the attempt in flight has committed.
-      const isOpen = step.kind === "transaction" && (step.undo ?? step).endedAt === undefined;
-      if (isOpen && this.#hasLost(`commit/${run.number}.${step.index}.`)) isDamaged = true;
+      if (this.#hasLostOpenCommit(run, step)) isDamaged = true;
       yield;
     }
     const gaps = Array.from({ length: last + 1 }, (_, at) => at).filter((it) => !found.has(it));
     return { gaps, isDamaged: isDamaged || gaps.length > 0, outcomes };
+  }
+
+  /** Only its commit row tells whether a transaction's attempt in flight has committed. */
+  #hasLostOpenCommit(run: RunRecord, step: StepRecord): boolean {
+    const isOpen = step.kind === "transaction" && (step.undo ?? step).endedAt === undefined;
+    return isOpen && this.#hasLost(`commit/${run.number}.${step.index}.`);
   }
 
   /**

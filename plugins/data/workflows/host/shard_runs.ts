@@ -12,9 +12,6 @@
  * A _blocked_ run needs other code, and a _stuck_ one an operator. A _suspect_ is work that may
  * have crashed a host, and needs one of the node's few slots. A _sweep_ follows a restore, and
  * wakes the runs whose jobs or children may no longer report their ends.
- *
- * Each job of a tick returns the wall-clock time at which it is next due. 0 means at once, because
- * work is left, and `Infinity` means never. `#tickAt` takes the same values.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import {
@@ -49,12 +46,19 @@ const bytesPerStep = 1000;
 /** The most runs that one tick wakes, and the most that it deletes. */
 const runsPerTick = 100;
 const retryMs = 1000;
+/** Each part of a tick returns the wall-clock time at which it is next due, or one of these. */
+const atOnce = 0;
+const never = Infinity;
 /** How often a timeout checks whether a transaction with a signal has ended, in ms. */
 const transactionPollMs = 50;
 
 /** Returns the highest version that a node hosts. */
 export function newestVersion({ versions }: WorkflowContext): Version {
   return versions.get(Math.max(...versions.keys()))!;
+}
+
+function isWorthCaching({ record, isClosed, steps }: ActiveRun): boolean {
+  return record.state === "waiting" && !isClosed && steps.length >= minCachedSteps;
 }
 
 /** Schedules the runs of one shard. */
@@ -134,7 +138,7 @@ export class ShardRuns implements RunHost {
 
   startSweep(): void {
     this.#sweep.restart();
-    this.#tickAt(0);
+    this.#tickAt(atOnce);
   }
 
   isWatched(step: StepRecord): boolean {
@@ -184,32 +188,32 @@ export class ShardRuns implements RunHost {
   }
 
   stoppedRunning(run: ActiveRun): void {
-    const { record, record: { id, state, reason, wakesAt } } = run;
-    const { name, parts } = this.workflow;
+    const { record, record: { id, state, wakesAt } } = run;
     // Another run may wait for this one's room, and a blocked run may need a newer host.
     const needsTickNow = this.#isFull || state === "blocked";
     this.#running.delete(id);
-    const isWorthCaching = state === "waiting" && !run.isClosed &&
-      run.steps.length >= minCachedSteps;
-    if (isWorthCaching) this.#cache(run);
+    if (isWorthCaching(run)) this.#cache(run);
     else run.close();
     this.faults.stoppedRunning(record);
+    this.#announceState(record);
+    if (isFinished(record) || run.isClosed) this.changes.changed(id);
+    this.#tickAt(needsTickNow ? atOnce : wakesAt ?? this.store.time + maxSleepMs);
+  }
+
+  /** Tells the log, the waiting requests and the subscribers what concerns them of a new state. */
+  #announceState(record: RunRecord): void {
+    const { id, state, reason } = record;
+    const { name, parts, finished } = this.workflow;
     if (state === "blocked" || state === "stuck") {
-      parts.log.say(
-        "warn",
-        "A run cannot go on",
-        { workflow: name, id, state, reason },
-        name + state,
-      );
+      const fields = { workflow: name, id, state, reason };
+      parts.log.say("warn", "A run cannot go on", fields, name + state);
     }
     const hasFinished = isFinished(record);
     if (hasFinished || state === "stuck") this.waiters.get(id)?.forEach((it) => it(record));
     if (hasFinished) {
-      this.workflow.finished[state]++;
+      finished[state]++;
       this.#endSubscriptions(record);
     }
-    if (hasFinished || run.isClosed) this.changes.changed(id);
-    this.#tickAt(needsTickNow ? 0 : wakesAt ?? this.store.time + maxSleepMs);
   }
 
   /** Blocks a run that has left `running`, after its body has broken a rule too late to be told. */
@@ -228,7 +232,7 @@ export class ShardRuns implements RunHost {
     signal: AbortSignal,
   ): Promise<SuspectSlot> {
     const awaited = this.#awaitedSlots;
-    if (this.#isFull) this.#tickAt(0);
+    if (this.#isFull) this.#tickAt(atOnce);
     awaited.set(run, (awaited.get(run) ?? 0) + 1);
     try {
       return await this.workflow.parts.suspects.acquire(isolation, signal);
@@ -242,7 +246,7 @@ export class ShardRuns implements RunHost {
   codeChanged(): void {
     for (const id of this.#cached.keys()) this.evict(id);
     this.#untriedBlocked = this.store.meta.counts.blocked;
-    this.#tickAt(0);
+    this.#tickAt(atOnce);
   }
 
   /** Does the timed work that is due. */
@@ -259,7 +263,7 @@ export class ShardRuns implements RunHost {
       const repliesExpireAt = this.#expireReplies();
       const signalsExpireAt = expireEarlySignals(this);
       const seekAt = this.#seekNewerHost();
-      const sweepAt = this.#sweep.advance() ? 0 : Infinity;
+      const sweepAt = this.#sweep.advance() ? atOnce : never;
       this.#tickAt(
         Math.min(wakeAt, runsExpireAt, repliesExpireAt, signalsExpireAt, seekAt, sweepAt),
       );
@@ -327,7 +331,7 @@ export class ShardRuns implements RunHost {
       // A little later, so that one tick deletes many.
       if (expiresAt > this.store.time) return expiresAt + retryMs;
     }
-    return 0;
+    return atOnce;
   }
 
   /** True if `maxRunning` runs are running. `#hasRoom` also needs `#mayRun`. */
@@ -366,7 +370,7 @@ export class ShardRuns implements RunHost {
   #wakeDue(): number {
     const { store } = this;
     for (let count = 0; count < runsPerTick; count++) {
-      if (!this.#hasRoom) return Infinity;
+      if (!this.#hasRoom) return never;
       const waiting = store.first("waiting");
       if (waiting !== undefined && waiting.at <= store.time) {
         this.#loadAndWake(waiting.id);
@@ -374,11 +378,11 @@ export class ShardRuns implements RunHost {
       }
       // A run that blocks again goes to the end of the index, so the untried ones are first.
       const blocked = this.#untriedBlocked > 0 ? store.first("blocked") : undefined;
-      if (blocked === undefined) return waiting?.at ?? Infinity;
+      if (blocked === undefined) return waiting?.at ?? never;
       this.#loadAndWake(blocked.id);
       this.#untriedBlocked--;
     }
-    return 0;
+    return atOnce;
   }
 
   #loadAndWake(id: string): void {
@@ -393,12 +397,12 @@ export class ShardRuns implements RunHost {
       const hasDeletedSteps = store.emptyTrash();
       if (hasDeletedSteps) continue;
       const next = this.#nextToExpire();
-      if (next === undefined) return Infinity;
+      if (next === undefined) return never;
       // A little later, so that one tick deletes many.
       if (next.expiresAt > store.time) return next.expiresAt + retryMs;
       store.delete(store.run(next.id)!);
     }
-    return 0;
+    return atOnce;
   }
 
   #nextToExpire(): { id: string; expiresAt: number } | undefined {
@@ -414,7 +418,7 @@ export class ShardRuns implements RunHost {
     const { time, meta: { counts, versions } } = this.store;
     const newest = Math.max(...this.workflow.versions.keys());
     const needsNewerVersion = Object.keys(versions).some((it) => Number(it) > newest);
-    if (counts.blocked === 0 || !needsNewerVersion) return Infinity;
+    if (counts.blocked === 0 || !needsNewerVersion) return never;
     this.shard.requestNewerHost();
     return time + retryMs;
   }
@@ -432,7 +436,7 @@ export class ShardRuns implements RunHost {
   }
 
   #tickAt(time: number): void {
-    if (time === Infinity || this.shard.signal.aborted) return;
+    if (time === never || this.shard.signal.aborted) return;
     const waitMs = Math.min(maxSleepMs, Math.max(0, time - this.store.time));
     withoutCallContext(() => this.#timer.by(this.workflow.parts.host.now() + waitMs));
   }

@@ -20,9 +20,9 @@
  * The loop's calls, from the top:
  *
  *   #advance      #startReplay, one more turn, #plan, or #finish once the ending is settled
- *   #plan         stores what the last turn has done, and calls #schedule
- *   #schedule     #runDueTasks while tasks wait, #rollBack when only undos are left
- *   #runDueTasks  #runTask for each that is due, and #waitUntil if none has an outcome yet
+ *   #plan         #storeTurn, then #runDueTasks, or #windDown if the run has an ending
+ *   #windDown     #runDueTasks for the tasks that are still needed, then #rollBack or settling
+ *   #runDueTasks  #runInOrder for those that are due, and #waitUntil if none has an outcome yet
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
@@ -79,7 +79,7 @@ import { type AttemptEnd, recordFailure } from "./failures.ts";
 import { probe } from "./probe.ts";
 import { notifyParent, retryTime, sendRemoteRequest } from "./remote.ts";
 import { RenameGuard } from "./renames.ts";
-import { endlessWait, Replay } from "./replay.ts";
+import { type BodyEnd, endlessWait, Replay } from "./replay.ts";
 import {
   deadlineOf,
   dueTime,
@@ -143,7 +143,7 @@ export class ActiveRun implements TaskOwner {
   /** The size of its steps' results. */
   bytes: number;
   isClosed = false;
-  readonly #host: RunHost;
+  readonly #shardRuns: RunHost;
   /** The tasks without an outcome that wait: for their time, a signal, a reply or an operator. */
   readonly #waiting = new Set<Task>();
   /** The tasks with an attempt or a request in flight. */
@@ -158,16 +158,16 @@ export class ActiveRun implements TaskOwner {
   /** True once the rejections that the body has left unhandled are known. */
   #knowsFailedBranches = false;
   /** Set after a crash, to find out whether this body was its cause. */
-  #watch: BodyWatch | undefined;
+  #bodyWatch: BodyWatch | undefined;
 
-  constructor(host: RunHost, record: RunRecord, steps: StepRecord[]) {
-    this.#host = host;
-    this.workflow = host.workflow;
-    this.shard = host.shard;
-    this.store = host.store;
-    this.jobs = host.jobs;
-    this.children = host.children;
-    this.#outcomeOrder = new OutcomeOrder(host.jobs, () => this.wake());
+  constructor(shardRuns: RunHost, record: RunRecord, steps: StepRecord[]) {
+    this.#shardRuns = shardRuns;
+    this.workflow = shardRuns.workflow;
+    this.shard = shardRuns.shard;
+    this.store = shardRuns.store;
+    this.jobs = shardRuns.jobs;
+    this.children = shardRuns.children;
+    this.#outcomeOrder = new OutcomeOrder(shardRuns.jobs, () => this.wake());
     this.record = record;
     this.steps = steps;
     this.bytes = steps.reduce((sum, it) => sum + (it.value?.length ?? 0), 0);
@@ -180,11 +180,11 @@ export class ActiveRun implements TaskOwner {
 
   /** Makes the run record the next turns of its body, which may have killed a host. */
   watchBody(): void {
-    this.#watch = new BodyWatch(this, this.steps);
+    this.#bodyWatch = new BodyWatch(this, this.steps);
   }
 
   acquireSlot(isolation: Isolation, signal: AbortSignal): Promise<SuspectSlot> {
-    return this.#host.acquireSlot(this.record, isolation, signal);
+    return this.#shardRuns.acquireSlot(this.record, isolation, signal);
   }
 
   /**
@@ -194,23 +194,23 @@ export class ActiveRun implements TaskOwner {
     this.record.ending = ending;
     this.store.save(this.record);
     for (const task of this.#inFlight) this.#interrupt(task);
-    this.#host.changes.changed(this.record.id);
+    this.#shardRuns.changes.changed(this.record.id);
   }
 
   replied(): void {
-    this.#host.changes.changed(this.record.id);
+    this.#shardRuns.changes.changed(this.record.id);
   }
 
   /** Gives up the tasks in flight. Nothing is thrown into the body. */
   close(reason?: unknown): void {
     this.isClosed = true;
-    this.#watch?.close();
+    this.#bodyWatch?.close();
     this.#timer?.[Symbol.dispose]();
     for (const task of this.#inFlight) task.abort?.(reason);
   }
 
   block(reason: string): void {
-    this.#host.block(this.record, reason);
+    this.#shardRuns.block(this.record, reason);
   }
 
   /** Stores a task's outcome. A step's outcome, unlike an undo's, is also queued for the body. */
@@ -237,9 +237,9 @@ export class ActiveRun implements TaskOwner {
   async #drive(): Promise<void> {
     this.#isDriving = true;
     try {
-      if (this.#watch && !this.record.ending?.isSettled) {
+      if (this.#bodyWatch && !this.record.ending?.isSettled) {
         if (isSetAside(this.record)) this.#setAside();
-        else await this.#watch.begin();
+        else await this.#bodyWatch.begin();
       }
       // No step's function may run during a turn, where it would pass for the body.
       await microtasksEnded();
@@ -252,8 +252,8 @@ export class ActiveRun implements TaskOwner {
     } catch (error) {
       this.#tryLater(error);
     }
-    this.#watch?.end();
-    if (this.#watch?.isComplete) this.#watch = undefined;
+    this.#bodyWatch?.end();
+    if (this.#bodyWatch?.isComplete) this.#bodyWatch = undefined;
     this.#isDriving = false;
   }
 
@@ -288,7 +288,7 @@ export class ActiveRun implements TaskOwner {
     const needsInput = record.ending === undefined || this.steps.length > 0;
     const isUnreadable = typeof input === "string";
     if (isUnreadable) {
-      if (needsInput) return this.#stopRunning("blocked", { reason: input });
+      if (needsInput) return this.#stopBlocked(input);
     } else if (record.isInputUnparsed) {
       Object.assign(record, inputOf(input));
       this.store.save(record);
@@ -314,70 +314,81 @@ export class ActiveRun implements TaskOwner {
       return "continue";
     }
     const reason = `the node "${workflow.parts.node}" does not host version ${record.version}`;
-    return this.#stopRunning("blocked", { reason });
+    return this.#stopBlocked(reason);
   }
 
   /** Decides what follows once the body has got all outcomes. */
   #plan(replay: Replay): Next {
     const { record } = this;
-    const reason = unsafeChange(replay, record, this.steps);
-    if (reason !== undefined) return this.#stopRunning("blocked", { reason });
+    const change = unsafeChange(replay, record, this.steps);
+    if (change !== undefined) return this.#stopBlocked(change);
     // A new step may be a stored one under another name, which a dry run of the body finds out.
-    const trial = this.#renameGuard!.review();
-    if (trial !== undefined) return trial;
-    // `bodyEnd` is what the body has returned or thrown. `conclusion` turns it into the run's
-    // `ending`, unless the run has one already, as after a cancellation.
-    const bodyEnd = record.ending === undefined ? replay.end : undefined;
-    const hasReturned = bodyEnd !== undefined && bodyEnd.state !== "failed";
-    if (hasReturned && !this.#knowsFailedBranches) return this.#learnFailedBranches(replay);
-    const conclusion = bodyEnd && endingOf(this.workflow, replay, bodyEnd);
-    // Nothing of the body's last turn is stored, so that the fixed body can take that turn again.
-    if (conclusion?.bug !== undefined) {
-      logBug(this, conclusion.error);
-      return this.#stopRunning("blocked", { reason: conclusion.bug });
-    }
-    for (const step of replay.revised.splice(0)) this.store.saveStep(record, step);
-    // A step that a deploy has added may stand between the body and an undo.
+    const dryRun = this.#renameGuard!.review();
+    if (dryRun !== undefined) return dryRun;
+    // A step that a deploy has added may stand between the body and a step to undo.
     const unreachedUndo = replay.unreached.values().find(needsUndo);
-    const takesNewSteps = record.ending === undefined || unreachedUndo !== undefined;
-    this.#takeOpenedSteps(replay, takesNewSteps);
-    this.#applyEffects(replay);
-    if (conclusion !== undefined) {
-      if (conclusion.ending.state === "failed") logFailure(this, conclusion.error);
-      this.end(conclusion.ending);
-    }
-    // One of the new steps has exceeded a limit.
-    if (record.ending === undefined && replay.end !== undefined) return "continue";
-    return this.#schedule(replay, unreachedUndo);
+    // A run that has its ending already, as after a cancellation, ignores how its body ends.
+    const bodyEnd = record.ending === undefined ? replay.end : undefined;
+    if (bodyEnd !== undefined) return this.#endWithBody(replay, bodyEnd, unreachedUndo);
+
+    this.#storeTurn(replay, unreachedUndo);
+    if (record.ending !== undefined) return this.#windDown(replay, unreachedUndo);
+    const hasExceededLimit = replay.end !== undefined;
+    if (hasExceededLimit) return "continue";
+    if (this.#hasTasks) return this.#runDueTasks();
+    replay.fail(endlessWait(replay));
+    return "continue";
   }
 
-  /**
-   * Goes on with the tasks, or with the run's ending if none is left.
-   * @param unreachedUndo a step to undo that the body has not reached.
-   */
-  #schedule(replay: Replay, unreachedUndo: StepRecord | undefined): Next {
+  /** Turns what the body has returned or thrown into the run's ending. */
+  #endWithBody(replay: Replay, bodyEnd: BodyEnd, unreachedUndo: StepRecord | undefined): Next {
+    const hasReturned = bodyEnd.state !== "failed";
+    if (hasReturned && !this.#knowsFailedBranches) return this.#learnFailedBranches(replay);
+    const { ending, error, bug } = endingOf(this.workflow, replay, bodyEnd);
+    // Nothing of the body's last turn is stored, so that the fixed body can take that turn again.
+    if (bug !== undefined) {
+      logBug(this, error);
+      return this.#stopBlocked(bug);
+    }
+    this.#storeTurn(replay, unreachedUndo);
+    if (ending.state === "failed") logFailure(this, error);
+    this.end(ending);
+    return this.#windDown(replay, unreachedUndo);
+  }
+
+  /** Stores the steps and effects of the last turn. A step beyond a limit fails the body. */
+  #storeTurn(replay: Replay, unreachedUndo: StepRecord | undefined): void {
+    for (const step of replay.revised.splice(0)) this.store.saveStep(this.record, step);
+    const takesNewSteps = this.record.ending === undefined || unreachedUndo !== undefined;
+    this.#takeOpenedSteps(replay, takesNewSteps);
+    this.#applyEffects(replay);
+  }
+
+  /** Runs the tasks that a run with an ending still needs, then its undos, and then settles it. */
+  #windDown(replay: Replay, unreachedUndo: StepRecord | undefined): Next {
     const { record } = this;
-    if (record.ending !== undefined && unreachedUndo !== undefined) {
+    if (unreachedUndo === undefined) {
+      for (const task of this.#waiting) {
+        if (!outlastsBody(record, task)) this.#waiting.delete(task);
+      }
+    } else {
       // Only the body knows the undo's function, so its open steps must run to lead it there.
       for (const task of this.#waiting) task.leadsToUndo = true;
       const onlyWaits = !this.#waiting.values().some((it) => hasEffects(it.step));
       if (onlyWaits) {
         const { name } = unreachedUndo;
         const reason = `the step "${name}" must be undone, but the body now waits before it`;
-        return this.#stopRunning("blocked", { reason });
-      }
-    } else if (record.ending !== undefined) {
-      for (const task of this.#waiting) {
-        if (!outlastsBody(record, task)) this.#waiting.delete(task);
+        return this.#stopBlocked(reason);
       }
     }
-    if (this.#waiting.size > 0) return this.#runDueTasks();
-    if (this.#inFlight.size > 0) return "pause";
-    // No task is left. A body that has not ended awaits something that will never come.
-    if (record.ending === undefined) replay.fail(endlessWait(replay));
-    else if (isRollingBack(record)) return this.#rollBack(replay, record.ending);
-    else record.ending.isSettled = true;
+    if (this.#hasTasks) return this.#runDueTasks();
+    if (isRollingBack(record)) return this.#rollBack(replay, record.ending!);
+    record.ending!.isSettled = true;
     return "continue";
+  }
+
+  get #hasTasks(): boolean {
+    return this.#waiting.size > 0 || this.#inFlight.size > 0;
   }
 
   /**
@@ -441,6 +452,7 @@ export class ActiveRun implements TaskOwner {
 
   /** Acts on the due tasks in the order of their times, so that an outage changes no race. */
   #runDueTasks(): Next {
+    if (this.#waiting.size === 0) return "pause"; // All tasks are in flight.
     const { record, store: { time }, workflow: { parts } } = this;
     if (parts.isDraining) return this.#stopRunning("waiting", { wakesAt: time });
     const due: DueTask[] = [];
@@ -450,30 +462,35 @@ export class ActiveRun implements TaskOwner {
         this.#waiting.delete(task);
         continue;
       }
-      const at = dueTime(record, task, time, this.#host);
+      const at = dueTime(record, task, time, this.#shardRuns);
       if (at <= time) due.push({ task, at });
       else wakesAt = Math.min(wakesAt, at);
     }
-    if (this.#waiting.size === 0) return "continue";
+    if (this.#waiting.size === 0) return "continue"; // All were needless, so plan again.
     due.sort((a, b) => a.at - b.at);
     // A timeout is put off while a signal that was committed in time may still be on its way.
-    const lateMs = due.length === 0 ? 0 : this.#host.lateSignalsMs(record.id);
+    const lateMs = due.length === 0 ? 0 : this.#shardRuns.lateSignalsMs(record.id);
     const runnable = lateMs === 0 ? due : withoutTimeouts(record, due, this.#waiting);
     if (runnable.length < due.length) {
       wakesAt = Math.min(wakesAt, time + Math.ceil(lateMs));
     }
+    return this.#runInOrder(runnable) ?? this.#waitUntil(wakesAt, time);
+  }
+
+  /** Starts or ends due tasks. Returns undefined if that gives the body no new outcome. */
+  #runInOrder(due: readonly DueTask[]): Next | undefined {
     let hasOutcome = false;
     // An outcome is put off while a job may have ended before it, without the run knowing yet.
-    for (const { task } of this.#outcomeOrder.admit(runnable, this.#waiting)) {
+    for (const { task } of this.#outcomeOrder.admit(due, this.#waiting)) {
       // The body may continue as new on the earlier outcome, and must then leave the signal in the
       // inbox.
       if (hasOutcome && task.spec.kind === "signal") break;
       const blockReason = this.#runTask(task);
       // An unreadable signal blocks the later outcomes too, or they would win a race against it.
-      if (blockReason !== undefined) return this.#stopRunning("blocked", { reason: blockReason });
+      if (blockReason !== undefined) return this.#stopBlocked(blockReason);
       hasOutcome ||= !this.#inFlight.has(task);
     }
-    return hasOutcome ? "continue" : this.#waitUntil(wakesAt, time);
+    return hasOutcome ? "continue" : undefined;
   }
 
   /**
@@ -603,10 +620,9 @@ export class ActiveRun implements TaskOwner {
 
   /** Reports a settled ending to the parent and stores the final state, or continues as new. */
   async #finish(ending: Ending): Promise<void> {
-    const { state, steps, error } = ending;
-    const failedStep = steps?.at(0);
+    const { state } = ending;
     const { record, store } = this;
-    this.#watch?.end();
+    this.#bodyWatch?.end();
     const reporting = isRollingBack(record) ? undefined : reportUnawaited(this, this.#replay);
     const unawaited = reporting && await reporting;
     // A run that is continuing as new can still be cancelled.
@@ -619,12 +635,16 @@ export class ActiveRun implements TaskOwner {
         if (!record.ending?.isDetached) throw error;
       });
     }
-    const reason = failedStep === undefined
-      ? unawaited ?? abandoned
-      : `the step "${this.steps[failedStep].name}" failed: ${error!.message}`;
+    const reason = this.#describeFailedStep(ending) ?? unawaited ?? abandoned;
     if (this.isClosed) return;
     if (state === "completed") logUnreceived(this);
     this.#stopRunning(state, { reason });
+  }
+
+  #describeFailedStep({ steps: failedIndexes, error }: Ending): string | undefined {
+    const index = failedIndexes?.at(0);
+    if (index === undefined) return undefined;
+    return `the step "${this.steps[index].name}" failed: ${error!.message}`;
   }
 
   /** Discards the steps, and lets the run start again with a new input and new idempotency keys. */
@@ -647,6 +667,10 @@ export class ActiveRun implements TaskOwner {
     });
   }
 
+  #stopBlocked(reason: string): "pause" {
+    return this.#stopRunning("blocked", { reason });
+  }
+
   /**
    * Leaves the state `running`. While a task is in flight it only pauses: the task's end wakes the
    * loop, which then decides again.
@@ -654,9 +678,9 @@ export class ActiveRun implements TaskOwner {
   #stopRunning(state: RunState, fields: Partial<RunRecord>): "pause" {
     if (this.#inFlight.size > 0 && !this.isClosed) return "pause";
     this.#timer?.[Symbol.dispose]();
-    this.#watch?.end();
+    this.#bodyWatch?.end();
     this.store.move(this.record, state, fields);
-    this.#host.stoppedRunning(this);
+    this.#shardRuns.stoppedRunning(this);
     return "pause";
   }
 
@@ -666,7 +690,7 @@ export class ActiveRun implements TaskOwner {
    */
   #tryLater(error: unknown): void {
     if (this.isClosed) return;
-    this.#watch?.end();
+    this.#bodyWatch?.end();
     this.close(error);
     logProblem(this.workflow, this.record, "warn", "A run failed to advance", errorFields(error));
     this.workflow.report(

@@ -37,34 +37,42 @@ const timeout = 10_000;
 
 /** Sends a task's next request, and stores its effect. */
 export async function sendRemoteRequest(owner: TaskOwner, task: Task): Promise<void> {
-  const { store, record } = owner;
-  const { spec: { kind, target, options, input }, step } = task;
   // After a restore, a child that could be started twice makes its step stuck instead.
   const isStuckAfterRestore = holdAfterRestore(owner, task);
   if (isStuckAfterRestore) return;
   const stopping = new AbortController();
   const { signal } = stopping;
   task.abort = (reason) => stopping.abort(reason);
+  storeTarget(owner, task);
+  await owner.store.committed();
+  if (signal.aborted) return;
+  const send = task.spec.kind === "job" ? sendToQueue : sendToChild;
+  const toFailure = (error: unknown) => failureOfRequest(task, error);
+  const end = await traced(owner, task, () => send(owner, task, signal).catch(toFailure));
+  if (!signal.aborted) storeAnswer(owner, task, end);
+}
+
+/** Stores the id of the step's job or child, and counts an attempt to start it. */
+function storeTarget({ store, record }: TaskOwner, { spec, step }: Task): void {
   if (step.attempts === 0) {
     // After a retry, the steps before this one may have other results. Another input needs a new
     // target, since the old one would ignore it.
-    const inputSum = crc32(input!);
+    const inputSum = crc32(spec.input!);
     if (step.target && step.inputSum !== inputSum) Object.assign(step, nextRound(step));
     step.inputSum = inputSum;
   }
-  step.target ??= { name: target!.name, id: options?.id ?? idempotencyKeyOf(record, step) };
+  step.target ??= {
+    name: spec.target!.name,
+    id: spec.options?.id ?? idempotencyKeyOf(record, step),
+  };
   if (step.sent === undefined) step.attempts++;
   store.saveStep(record, step);
-  await store.committed();
-  if (signal.aborted) return;
-  const send = kind === "job" ? sendToQueue : sendToChild;
-  const toFailure = (error: unknown): AttemptEnd => {
-    // Only a start that was never accepted can be refused for good. Other requests are repeated.
-    const isRefused = step.sent === undefined && hasTrait(error, "badRequest");
-    return { kind: isRefused ? "fatal" : "failed", error };
-  };
-  const end = await traced(owner, task, () => send(owner, task, signal).catch(toFailure));
-  if (!signal.aborted) storeAnswer(owner, task, end);
+}
+
+/** Only a start that was never accepted can be refused for good. Other requests are repeated. */
+function failureOfRequest({ step }: Task, error: unknown): AttemptEnd {
+  const isRefused = step.sent === undefined && hasTrait(error, "badRequest");
+  return { kind: isRefused ? "fatal" : "failed", error };
 }
 
 /** @param end undefined if the target has accepted the request. */

@@ -40,8 +40,12 @@ interface CommitRow {
   readonly value: Uint8Array | undefined;
 }
 
-/** What an attempt has learnt so far, which decides the meaning of an error. */
+/** An attempt, with what it has learnt so far, which decides the meaning of an error. */
 interface AttemptState {
+  /** The fencing token of its calls to the commit row. */
+  readonly token: string;
+  /** The idempotency key of the step or its undo. */
+  readonly key: string;
   /** It is `unknown` after an attempt without an answer, until the commit row has been read. */
   earlierAttempts: "unknown" | "committed" | "uncommitted";
   isEncodingResult: boolean;
@@ -68,45 +72,22 @@ export async function runTransaction(
   task: Task,
   { idempotencyKey: key, signal }: StepContext,
 ): Promise<AttemptEnd> {
-  const { name, parts } = owner.workflow;
-  const { host, connection, commitTokens } = parts;
-  const [transactions] = parts.transactions;
-  const { spec, step, progress } = task;
+  const { host, commitTokens, transactions: [transactions] } = owner.workflow.parts;
   const token = host.id();
   const state: AttemptState = {
-    earlierAttempts: progress.isUncertain ? "unknown" : "uncommitted",
+    token,
+    key,
+    earlierAttempts: task.progress.isUncertain ? "unknown" : "uncommitted",
     isEncodingResult: false,
   };
-  const body = async (tx: TransactionBodyContext): Promise<CommitRow> => {
-    const { commit } = tx.session(
-      connection.clientOf(name).type,
-      owner.store.commitKey(owner.record, step.index),
-    );
-    const earlier = await commit({ token }) as CommitRow | null;
-    state.earlierAttempts = earlier?.key === key ? "committed" : "uncommitted";
-    if (state.earlierAttempts === "committed") return earlier!;
-    // Attempts beyond the limit only check whether an earlier one has committed.
-    if (progress.attempts > attemptsOf(task)) {
-      throw new MycnetError("transaction_aborted", "the last attempt has not committed");
-    }
-    const result = await spec.work!(tx as never);
-    state.isEncodingResult = true;
-    const row = { key, transaction: tx.id, value: encodeResult(task, result) };
-    state.isEncodingResult = false;
-    // This is not awaited here: the transaction waits for it. During an await, a call that `work`
-    // has left behind could fail, and would count as handled.
-    commit({ token, row }).catch((error: unknown) => {
-      state.rowError = error;
-    });
-    return row;
-  };
+  const body = (tx: TransactionBodyContext) => workOnce(owner, task, state, tx);
   commitTokens.add(token);
   using _fence = onAbort(signal, () => commitTokens.delete(token));
   try {
     if (!transactions) {
       throw missingPlugin("transactions", "the transactions plugin is not running");
     }
-    const row = await transactions.run(body, { signal, timeout: spec.options?.timeout });
+    const row = await transactions.run(body, { signal, timeout: task.spec.options?.timeout });
     if (state.earlierAttempts !== "uncommitted") {
       await untilApplied(host, transactions, row.transaction, signal);
     }
@@ -116,6 +97,35 @@ export async function runTransaction(
   } finally {
     commitTokens.delete(token);
   }
+}
+
+/** The transaction's body: returns an earlier attempt's commit row, or works and writes the row. */
+async function workOnce(
+  { workflow, store, record }: TaskOwner,
+  task: Task,
+  state: AttemptState,
+  tx: TransactionBodyContext,
+): Promise<CommitRow> {
+  const { token, key } = state;
+  const { type } = workflow.parts.connection.clientOf(workflow.name);
+  const { commit: callRow } = tx.session(type, store.commitKey(record, task.step.index));
+  const earlier = await callRow({ token }) as CommitRow | null;
+  state.earlierAttempts = earlier?.key === key ? "committed" : "uncommitted";
+  if (state.earlierAttempts === "committed") return earlier!;
+  // Attempts beyond the limit only check whether an earlier one has committed.
+  if (task.progress.attempts > attemptsOf(task)) {
+    throw new MycnetError("transaction_aborted", "the last attempt has not committed");
+  }
+  const result = await task.spec.work!(tx as never);
+  state.isEncodingResult = true;
+  const row = { key, transaction: tx.id, value: encodeResult(task, result) };
+  state.isEncodingResult = false;
+  // This is not awaited here: the transaction waits for it. During an await, a call that `work`
+  // has left behind could fail, and would count as handled.
+  callRow({ token, row }).catch((error: unknown) => {
+    state.rowError = error;
+  });
+  return row;
 }
 
 /** Classifies a failed attempt. Only a possible commit makes its outcome `unknown`. */

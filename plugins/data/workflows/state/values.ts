@@ -25,6 +25,7 @@ import { statesShortage } from "../../../shared/node/memory_shortage.ts";
 import type { RunRecord, StepRecord, StoredError } from "./records.ts";
 
 const maxMessageLength = 1000;
+const maxFields = 100;
 const maxFieldBytes = 4096;
 /** A run's id is the key of the calls about it. */
 const maxIdBytes = sessionLimits.keyBytes;
@@ -116,9 +117,22 @@ export function encodePublished(
  */
 export function storedError(error: unknown, causes = 2): StoredError {
   const { name, message, cause } = partsOf(error, "name", "message", "cause");
+  const fields = plainFieldsOf(error);
+  const cut = (text: string): string => text.slice(0, maxMessageLength).toWellFormed();
+  return {
+    name: typeof name === "string" ? cut(name) : "Error",
+    message: cut(typeof message === "string" ? message : textOf(error)),
+    fields: encode(fields),
+    cause: cause === undefined || causes === 0 ? undefined : storedError(cause, causes - 1),
+  };
+}
+
+/** Returns copies of an error's other fields that fit in `maxFieldBytes`, `code` first. */
+function plainFieldsOf(error: unknown): Record<string, unknown> {
+  const ownKeys = typeof error === "object" && error !== null ? Object.keys(error) : [];
   const fields: Record<string, unknown> = {};
   let room = maxFieldBytes;
-  for (const key of new Set(["code", ...ownKeys(error)])) {
+  for (const key of new Set(["code", ...ownKeys.slice(0, maxFields)])) {
     try {
       const value = (error as typeof fields)[key];
       if (value === undefined || ["name", "message", "stack", "cause"].includes(key)) continue;
@@ -133,17 +147,7 @@ export function storedError(error: unknown, causes = 2): StoredError {
       // The field is not plain data.
     }
   }
-  const cut = (text: string): string => text.slice(0, maxMessageLength).toWellFormed();
-  return {
-    name: typeof name === "string" ? cut(name) : "Error",
-    message: cut(typeof message === "string" ? message : textOf(error)),
-    fields: encode(fields),
-    cause: cause === undefined || causes === 0 ? undefined : storedError(cause, causes - 1),
-  };
-}
-
-function ownKeys(error: unknown): string[] {
-  return typeof error === "object" && error !== null ? Object.keys(error).slice(0, 100) : [];
+  return fields;
 }
 
 /** Returns a stored error as the body sees it, the first time and in each replay. */
