@@ -17,6 +17,11 @@ export interface MergedChanges {
   readonly receipts: readonly Receipt[];
 }
 
+/** A receipt that is not decoded yet, and the offset at which it starts. */
+interface ReceiptPlace extends Pick<Receipt, "client" | "sequence"> {
+  readonly start: number;
+}
+
 const initialBytes = 2048;
 
 /** A bounded buffer of log entries. It takes no memory while it is empty. */
@@ -63,42 +68,44 @@ export class ChangeBuffer {
     const ends = this.#ends;
     this.#bytes = undefined;
     this.#ends = [];
-    // The first pass only notes where each row's last write and each receipt starts.
-    const valueStarts = new Map<string, number>();
+    // Only the offsets are noted at first, so that nothing is decoded that a later entry replaces.
+    const lastWrites = new Map<string, number>();
+    const places: ReceiptPlace[] = [];
     const acknowledged = new Map<string, number>();
-    const calls: { client: string; sequence: number; start: number }[] = [];
     let time = 0;
     for (let at = 0; at < ends.length; at++) {
       reader.seek(at === 0 ? 0 : ends[at - 1]);
       reader.count(); // The version, which `add` has checked.
       time = reader.number();
-      for (let left = reader.count(); left > 0; left--) {
-        const key = reader.string();
-        valueStarts.set(key, reader.position);
-        const hasValue = reader.count() !== 0;
-        if (hasValue) {
-          reader.skipNumber(); // due
-          reader.skipBytes(); // value
-        }
-      }
-      while (reader.position < ends[at]) {
-        const start = reader.position;
-        const client = reader.repeatedString();
-        calls.push({ client, sequence: reader.integer(), start });
-        acknowledged.set(client, Math.max(reader.integer(), acknowledged.get(client) ?? 0));
-        reader.skipNumber(); // expires
-        reader.skipBytes(); // result
-      }
+      for (let rowsLeft = reader.count(); rowsLeft > 0; rowsLeft--) scanRow(reader, lastWrites);
+      while (reader.position < ends[at]) places.push(scanReceipt(reader, acknowledged));
     }
     const rows: Row[] = [];
-    valueStarts.forEach((start, key) => rows.push(viewRow(key, reader.seek(start))));
-    return {
-      time,
-      rows,
-      receipts: calls.filter((it) => it.sequence >= acknowledged.get(it.client)!)
-        .map((it) => readReceipt(reader.seek(it.start))),
-    };
+    lastWrites.forEach((start, key) => rows.push(viewRow(key, reader.seek(start))));
+    const unacknowledged = places.filter((it) => it.sequence >= acknowledged.get(it.client)!);
+    return { time, rows, receipts: unacknowledged.map((it) => readReceipt(reader.seek(it.start))) };
   }
+}
+
+/** Skips a row, and notes under its key the offset that follows the key. */
+function scanRow(reader: FieldReader, lastWrites: Map<string, number>): void {
+  const key = reader.string();
+  lastWrites.set(key, reader.position);
+  const hasValue = reader.count() !== 0;
+  if (!hasValue) return;
+  reader.skipNumber(); // due
+  reader.skipBytes(); // value
+}
+
+/** Skips a receipt, and raises the sequence below which its client has acknowledged all results. */
+function scanReceipt(reader: FieldReader, acknowledged: Map<string, number>): ReceiptPlace {
+  const start = reader.position;
+  const client = reader.repeatedString();
+  const sequence = reader.integer();
+  acknowledged.set(client, Math.max(reader.integer(), acknowledged.get(client) ?? 0));
+  reader.skipNumber(); // expires
+  reader.skipBytes(); // result
+  return { client, sequence, start };
 }
 
 /** Reads the part of a row that follows its key. */
