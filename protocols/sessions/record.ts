@@ -42,6 +42,7 @@ export interface SessionRecord {
   readonly state: Uint8Array;
   /** The wall-clock time from which its expiry counts, or 0 if it was stored without an expiry. */
   readonly usedAt: number;
+  /** The timers that are set. */
   readonly timers: readonly StoredTimer[];
   /** The position of the events. Undefined until the first one is published. */
   readonly events: EventRange | undefined;

@@ -2,11 +2,14 @@
  * Handles the reports of a worker that was declared lost, but was only blocked or cut off.
  *
  * The primary has ended that worker's attempts, and may have given their jobs to others. The
- * worker's next request still lists those attempts, each by its _token_:
+ * worker's next request still lists those attempts, each by its _token_. A new primary has no record
+ * of what it has taken, so the worker also names the attempts that may have been given up, as
+ * _overdue_. For each attempt from either source:
  *
  * - One that has succeeded completes its job. If a newer attempt is running, that is moved to a
  *   _stand-in_, a placeholder job that counts against the limits until the attempt is aborted.
  * - One that is still running gets its job back, if no other attempt has started.
+ * - One that has failed gets its job back in the same way, so that its error is recorded.
  * - One whose handler was never called is refunded: it does not count among the job's attempts.
  */
 import { LruCache } from "../../../shared/collections/lru_cache.ts";

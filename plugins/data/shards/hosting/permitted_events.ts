@@ -31,13 +31,14 @@ export function permittedEvents(
     const state = await readState();
     isFree = state === undefined;
     if (!permit.covers(state)) {
-      await permit.renew(state);
+      await permit.renew(state); // Runs `authorize` on this state, and may set `refusal`.
       // The caller's retry then gets the refusal in the usual way.
       if (permit.refusal !== undefined) throw notOwner("the session has changed", false);
+      // The session may have been deleted while `authorize` ran.
       isFree ||= await readState() === undefined;
     }
-    // A gateway shares one feed among subscribers. This one needs a feed that fails at the first
-    // event.
+    // A gateway shares one stream among the subscribers with the same `feed`. One that fails at its
+    // first event must not be shared with those that go on, so it gets another name.
     return isFree && marker.feed ? { ...marker, feed: `${marker.feed}/free` } : marker;
   }
 

@@ -36,7 +36,7 @@ interface RestoredBlock {
 /** The latest write of each key. */
 export class Memtable {
   readonly #rows = new PackedRows();
-  /** The oldest first. They are newer than `#rows`. */
+  /** Restored blocks, in the order of their arrival. A row in one overrides that in `#rows`. */
   #blocks: RestoredBlock[] = [];
   #blockBytes = 0;
   /** The keys of each group. It exists once a group has been read, so backups never pay for it. */
@@ -71,7 +71,10 @@ export class Memtable {
     if (this.#sortedRecords !== undefined) this.#addRecord(row.key);
   }
 
-  /** Adds sorted rows without tombstones. */
+  /**
+   * Adds sorted rows without tombstones. None may belong to a group, since a scan of a group skips
+   * the blocks. Only indexes have groups, and those are built again after a restore or a resharding.
+   */
   addBlock(block: Uint8Array): void {
     if (block.length === 0) return;
     this.#blocks.push(describeBlock(block));
