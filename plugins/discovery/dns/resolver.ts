@@ -6,6 +6,7 @@
  */
 import { createSocket } from "node:dgram";
 import { isIPv6 } from "node:net";
+import { lazyModule } from "../../shared/node/lazy_module.ts";
 import type { DnsAnswer, DnsQuestion, DnsType } from "./message.ts";
 import {
   codeOf,
@@ -24,7 +25,7 @@ const rounds = 2;
 const maxNdots = 15;
 
 /** Loads the message format. Its library is slow to load, and a node's start must not wait for it. */
-const messageFormat = () => import("./message.ts");
+const messageFormat = lazyModule(() => import("./message.ts"));
 
 /** True for a valid DNS name: labels of 1 to 63 characters, at most 253 in total. */
 export function isDnsName(name: string): boolean {

@@ -8,10 +8,12 @@
 import { createCipheriv, createDecipheriv } from "node:crypto";
 import { joinBytes } from "@mycnet/protocols/bytes";
 import type { GossipCipher } from "@mycnet/protocols/swim";
+import { lazyModule } from "../../../shared/node/lazy_module.ts";
 
 const nonceBytes = 12;
 const tagBytes = 16;
 
+const loadNoble = lazyModule(() => import("@noble/ciphers/aes.js"));
 let noble: typeof import("@noble/ciphers/aes.js") | undefined;
 
 /**
@@ -19,7 +21,7 @@ let noble: typeof import("@noble/ciphers/aes.js") | undefined;
  * 24 bytes, which gossip treats as a lost packet.
  */
 export async function loadCipherFor(keys: readonly Uint8Array[]): Promise<void> {
-  if (keys.some(isAes192)) noble ??= await import("@noble/ciphers/aes.js");
+  if (keys.some(isAes192)) noble ??= await loadNoble();
 }
 
 /** Creates the cipher. @param randomBytes Generates nonces, which must never repeat for a key. */
