@@ -102,6 +102,19 @@ scenario("a worker that may not list sessions checks them as a host", once, asyn
   await sim.until(() => blocks(worker));
 });
 
+scenario("a new worker does not end the check while old hosts run", once, async (sim) => {
+  const parts = { shards: 8 };
+  const items = await Items.start(sim, "abc", withState({}, parts));
+  await items.set("eve", { rank: 1 });
+  items.definition = withState({ rank: z.int().optional() }, parts);
+  await items.add("w", "rhizomorph", true);
+  await sim.run(10_000);
+  // The worker refuses those of its own shards.
+  await Promise.allSettled([..."abcdefgh"].map((key) => items.set(key, { rank: "x" })));
+  await items.deploy(items.definition, items.hosts.slice(0, 3));
+  assert.match(items.reasons, /the field "rank" is invalid in a session/);
+});
+
 scenario("a restart, a return and an upgrade read no state", once, async (sim) => {
   let reads = 0;
   const counted = () => withState({ rank: z.unknown().refine((it) => ++reads && it !== "x") });

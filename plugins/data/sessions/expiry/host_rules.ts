@@ -44,8 +44,8 @@ const surveyLapseMs = 2 * pollMs;
  */
 const departureGraceMs = 60_000;
 /**
- * The errors from a node that is down or does not host the type. Such a node does not know that the
- * asker is a host, so it answers a worker with `permission_denied`.
+ * The errors from a node that is down or does not host the type, and from one whose policy does not
+ * let this node host it.
  */
 const absentCodes: readonly unknown[] = ["unavailable", "permission_denied"];
 

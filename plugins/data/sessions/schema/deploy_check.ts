@@ -58,11 +58,6 @@ const pauseMs = 10;
 const recheckMs = 5000;
 /** How often a host asks whether others still have another schema, in ms. */
 const othersMs = 30_000;
-/**
- * The errors of a node that is asked for its schema, but does not host the type. A worker that
- * asks gets `permission_denied`, because such a node takes the worker for a client of the type.
- */
-const absentCodes = ["unavailable", "permission_denied"];
 const retries = { initial: 200, cap: 10_000, least: 0.5 };
 
 /** The dependencies of {@linkcode DeployCheck}. */
@@ -197,7 +192,7 @@ export class DeployCheck implements Disposable {
       await host.sleep(othersMs, signal);
       const { schemas: accepted } = await this.#readAccepted();
       if (accepted.some((it) => isSameSchema(it, own))) return "acceptedByAnotherHost";
-      const hosts = await this.#retry(() => runningSchemas(log, shards, absentCodes));
+      const hosts = await this.#retry(() => runningSchemas(log, shards));
       const isDeployed = hosts.every((it) => isSameSchema(it, own));
       const hasLowestId = hosts.every((it) => it.node >= self().id);
       if (isDeployed && hasLowestId) return "lastCheckIsDue";
@@ -221,7 +216,7 @@ export class DeployCheck implements Disposable {
     const { log, openShards, self } = this.#dependencies;
     const { signal } = this.#stopped;
     const shards = await this.#retry(() => openShards(this.#type.name, { signal }));
-    const hosts = await this.#retry(() => runningSchemas(log, shards, absentCodes));
+    const hosts = await this.#retry(() => runningSchemas(log, shards));
     const rollout = rolloutOf(schemaOf(this.#type), hosts.filter((it) => it.node !== self().id));
     // A rolling restart watches only its current node, so this node repeats the others' findings.
     this.#mismatchFoundBy = rollout.hasMismatch ? "anotherHost" : "nobody";

@@ -16,18 +16,17 @@ export function schemaOf({ stateVersion, definition }: SessionType): SchemaId {
   return { stateVersion, digest: fingerprintOf(definition.session.state).digest };
 }
 
-/** Asks all hosts of a type, and leaves out those that are down. */
+/** Asks all hosts of a type, and leaves out those that are down or no longer host it. */
 export async function runningSchemas(
   log: ReplicationLog,
   shards: TypeShards,
-  ignoredCodes: readonly unknown[] = ["unavailable"],
 ): Promise<HostSchema[]> {
   const nodes = (await log.status()).find((it) => it.name === shards.type)?.hosts ?? [];
   const answers = await Promise.all(nodes.map(async (node) => {
     try {
       return [{ ...await shards.inspect(node), node }];
     } catch (error) {
-      if (!ignoredCodes.includes(codeOf(error))) throw error;
+      if (codeOf(error) !== "unavailable") throw error;
       return [];
     }
   }));

@@ -84,8 +84,6 @@ export type AnswerRequest = (
   signal: AbortSignal,
 ) => Promise<Uint8Array>;
 
-const inspectRule: RequestRule = { isOpenToHosts: () => true };
-
 /** Returns the handler of `sessions.data` requests. */
 export function dataHandler(answer: AnswerRequest): MessageHandler {
   return {
@@ -218,9 +216,9 @@ async function copiesTarget(
 
 function inspect(dependencies: ServerDependencies, from: Sender, request: Request): HostFacts {
   const { policy, databases } = dependencies;
-  if (!isOpenRequestOfHost(dependencies, from, request, inspectRule)) {
-    authorize(policy, from, request, inspectRule);
-  }
+  // A new host asks before the others list it, so the right to host the type is enough.
+  const mayHost = policy.refusal(from, "host", request.type) === undefined;
+  if (!mayHost) authorize(policy, from, request, {});
   const { facts } = findHosted(dependencies, request.type);
   return { ...facts, freeBytes: databases.freeBytes?.(), reserveBytes: databases.reserveBytes?.() };
 }
