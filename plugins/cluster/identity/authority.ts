@@ -46,6 +46,7 @@ import {
   writeSecret,
 } from "../../shared/storage/state_files.ts";
 import { checkFolderFormats } from "./folder_formats.ts";
+import { ensureIntermediateKey } from "./intermediate_key.ts";
 import { generatePrivateKey, publicKeyOf } from "./keys.ts";
 
 /** A node to create an identity for. */
@@ -642,11 +643,7 @@ async function renewNode(
   const certificate = await issueFor(node, privateKey, cluster, authority, options);
   const suffix = host.randomBytes(4).toHex();
   if (type === "sclerotia") {
-    let key = await readSecret(paths.intermediateKey);
-    if (key === undefined) {
-      key = generatePrivateKey();
-      await writeSecret(paths.intermediateKey, key, host);
-    }
+    const key = await ensureIntermediateKey(paths.intermediateKey, host);
     const intermediate = await issueAuthorityFor(node, key, cluster, authority, options);
     await writeFileAtomic(paths.intermediate, intermediate, publicMode, suffix);
   } else {

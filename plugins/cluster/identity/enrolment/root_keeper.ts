@@ -10,13 +10,11 @@ import { parsePem } from "../../../shared/certificates/credentials.ts";
 import {
   type NodePaths,
   publicMode,
-  readSecret,
   readTextIfExists,
   writeFileAtomic,
-  writeSecret,
 } from "../../../shared/storage/state_files.ts";
 import { json } from "../authority.ts";
-import { generatePrivateKey } from "../keys.ts";
+import { ensureIntermediateKey } from "../intermediate_key.ts";
 import { issueIntermediateFor, parseRoot, type Root, shareRoot } from "./root.ts";
 import type { TrustSource } from "./trust_source.ts";
 
@@ -102,11 +100,7 @@ export class RootKeeper {
       if (host.wallTime() < from + (until - from) * renewalShare) return;
       if (until >= validUntil(parsePem(root.authority.certificate, "ca.pem")[0])) return;
     }
-    let privateKey = await readSecret(files.intermediateKey);
-    if (privateKey === undefined) {
-      privateKey = generatePrivateKey();
-      await writeSecret(files.intermediateKey, privateKey, host);
-    }
+    const privateKey = await ensureIntermediateKey(files.intermediateKey, host);
     const removals = removalsOf(parsePem(credentials!.certificate, "the certificate")[0]);
     const issued = await issueIntermediateFor(
       root,

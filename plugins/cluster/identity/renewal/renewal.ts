@@ -40,10 +40,8 @@ import {
   clusterPaths,
   nodePaths,
   publicMode,
-  readSecret,
   readTextIfExists,
   writeFileAtomic,
-  writeSecret,
 } from "../../../shared/storage/state_files.ts";
 import {
   claimIn,
@@ -57,7 +55,8 @@ import {
 } from "../../../shared/certificates/chain.ts";
 import { checkCredentials, parsePem } from "../../../shared/certificates/credentials.ts";
 import { certifySelf } from "../intermediate.ts";
-import { generatePrivateKey, publicKeyOf } from "../keys.ts";
+import { ensureIntermediateKey } from "../intermediate_key.ts";
+import { publicKeyOf } from "../keys.ts";
 import type { NodeIssuer } from "./issuer.ts";
 import { haveSameCertificates } from "../../../shared/certificates/pem.ts";
 import { binary, decodeAs } from "../../../shared/encoding/decoding.ts";
@@ -343,11 +342,7 @@ export class Renewer implements AsyncDisposable {
     const { host, identity, issuer, stateDir } = this.#dependencies;
     const { self } = identity;
     const paths = nodePaths(stateDir, self.id);
-    let privateKey = await readSecret(paths.intermediateKey);
-    if (privateKey === undefined) {
-      privateKey = generatePrivateKey();
-      await writeSecret(paths.intermediateKey, privateKey, host);
-    }
+    const privateKey = await ensureIntermediateKey(paths.intermediateKey, host);
     const publicKey = publicKeyOf(privateKey);
     const accept = async (text: string, from: string) => {
       const certificate = parsePem(text, from)[0]!;
