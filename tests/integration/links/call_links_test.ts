@@ -61,9 +61,13 @@ clusterTest(
     const links = () => client.members().find((it) => it.id === "server")?.links ?? [];
 
     await waitFor("two call links", () => burst().then(() => links().length === 3));
-    const inFlight = burst();
-    assert.deepEqual(links().map((it) => it.exchanges >= 16), [true, true, true]);
-    await inFlight;
+    // After a slow ping, a link's gate holds calls back until later ones are answered in time.
+    await waitFor("a burst that is spread over all links", async () => {
+      const inFlight = burst();
+      const busy = links().filter((it) => it.exchanges >= 16);
+      await inFlight;
+      return busy.length === 3;
+    });
 
     let packets = 0;
     Object.defineProperty(proxy, "isBlocked", { get: () => ++packets % 23 === 0 });
