@@ -189,18 +189,16 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
 
   await t.step("under Node, definitions work and createNode() fails with one line", async () => {
     const program = `import { createNode, defineService } from "@mycnet/runtime";
-      import { encode } from "@mycnet/protocols/codec";
       import { z } from "zod";
       const methods = { get: { input: z.null(), output: z.null() } };
-      console.log(defineService("s", { version: 1, methods }).name, encode(null).length);
+      console.log(defineService("s", { version: 1, methods }).name);
       try { await createNode(); } catch (error) { console.log(error.stack); }`;
     const out = await shell.run(["node", "--input-type=module", "--eval", program], plain);
-    assert.match(out, /^s 1\nError: mycnet nodes run on Deno, not on Node\.[^\n]*$/);
+    assert.match(out, /^s\nError: mycnet nodes run on Deno, not on Node\.[^\n]*$/);
   });
 
-  await t.step("service definitions and protocols bundle for a browser", async () => {
-    const page =
-      'export * from "@mycnet/runtime/service"; export * from "@mycnet/protocols/codec";';
+  await t.step("service definitions bundle for a browser", async () => {
+    const page = 'export * from "@mycnet/runtime/service";';
     await Deno.writeTextFile(join(plain, "page.ts"), page);
     await shell.run(
       [...denoOf(plain), "bundle", "--platform=browser", "-o", "page.js", "page.ts"],

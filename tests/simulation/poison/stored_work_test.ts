@@ -304,9 +304,10 @@ for (const dies of [true, false]) {
 }
 
 Deno.test("losses that release 4 has copied to a timer's next run do not count", () => {
-  const parked = withLosses(["t", 5, "m", new Uint8Array(), 0], { count: 4, state: "parked" });
+  const timer = { name: "t", due: 5, method: "m", input: new Uint8Array(), failures: 0 };
+  const parked = withLosses(timer, { count: 4, state: "parked" });
   assert.equal(lossesOf(parked).count, 4);
-  assert.equal(lossesOf(parked.with(1, 6)), undefined);
+  assert.equal(lossesOf({ ...parked, due: 6 }), undefined);
 });
 
 scenario(
