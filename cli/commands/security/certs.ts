@@ -9,9 +9,7 @@ import {
   clusterPaths,
   entriesIn,
   nodePaths,
-  readSecret,
   readTextIfExists,
-  writeSecret,
 } from "../../../plugins/shared/storage/state_files.ts";
 import {
   type CertificateReport,
@@ -21,7 +19,7 @@ import {
 import { signRequest } from "../../../plugins/cluster/identity/authority.ts";
 import { parsePem } from "../../../plugins/shared/certificates/credentials.ts";
 import { checkFolderFormats } from "../../../plugins/cluster/identity/folder_formats.ts";
-import { generatePrivateKey } from "../../../plugins/cluster/identity/keys.ts";
+import { ensureIntermediateKey } from "../../../plugins/cluster/identity/intermediate_key.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { keepOwner } from "../../state_owner.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
@@ -155,8 +153,7 @@ async function request({ io, out, runtime, options }: Context): Promise<number> 
   const path = nodePaths(stateDir, node.id).intermediateKey;
   await checkFolderFormats(stateDir, [node.id]);
   await using _owner = await keepOwner(stateDir);
-  let key = await readSecret(path);
-  if (key === undefined) await writeSecret(path, key = generatePrivateKey(), runtime.host);
+  const key = await ensureIntermediateKey(path, runtime.host);
   const { requestIntermediate } = await import("../../../plugins/cluster/identity/certificates.ts");
   const text = await requestIntermediate(node, key);
   if (out.json) out.value({ node: node.id, request: text });

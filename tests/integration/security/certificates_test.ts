@@ -4,7 +4,7 @@
  */
 import type { NodeType } from "@mycnet/protocols/identity";
 import assert from "node:assert/strict";
-import { X509Certificate } from "node:crypto";
+import { generateKeyPairSync, X509Certificate } from "node:crypto";
 import "reflect-metadata";
 import * as x509 from "@peculiar/x509";
 import { clusterPaths, nodePaths } from "../../../plugins/shared/storage/state_files.ts";
@@ -16,6 +16,7 @@ import {
 import { testAuthority } from "../../harness/test_ca.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { Machine } from "../../harness/machine.ts";
+import { waitFor } from "../../harness/wait.ts";
 
 const day = 86_400_000;
 const failed = "Certificate renewal failed; retrying";
@@ -118,6 +119,17 @@ clusterTest(
     assert.equal((await b.said("Renewed certificate")).by, "a");
     const own = new X509Certificate(await Deno.readTextFile(files.intermediate));
     assert.ok(own.ca && Date.parse(own.validTo) > Date.now() + 1094 * day);
+
+    // A certificate that is not for the stored key is replaced too.
+    await b.node!.stop();
+    const { privateKey } = generateKeyPairSync("ed25519");
+    const pem = privateKey.export({ type: "pkcs8", format: "pem" });
+    await Deno.writeTextFile(files.intermediateKey, pem);
+    await b.start([a]);
+    await waitFor(
+      "a certificate for the stored key",
+      () => new X509Certificate(Deno.readFileSync(files.intermediate)).checkPrivateKey(privateKey),
+    );
   },
 );
 

@@ -18,7 +18,7 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import { samePrincipal } from "@mycnet/protocols/identity";
 import { Buffer } from "node:buffer";
-import { X509Certificate } from "node:crypto";
+import { createPrivateKey, X509Certificate } from "node:crypto";
 import { z } from "zod";
 import {
   backoffMs,
@@ -40,6 +40,7 @@ import {
   clusterPaths,
   nodePaths,
   publicMode,
+  readSecret,
   readTextIfExists,
   writeFileAtomic,
 } from "../../../shared/storage/state_files.ts";
@@ -331,10 +332,14 @@ export class Renewer implements AsyncDisposable {
     if (
       roots === undefined || !haveSameCertificates(roots, identity.credentials?.authorities ?? "")
     ) return undefined;
-    const path = nodePaths(stateDir, identity.self.id).intermediate;
-    const text = await readTextIfExists(path);
-    if (text === undefined) return { from: 0, until: 0 };
-    const [certificate] = parsePem(text, path);
+    const paths = nodePaths(stateDir, identity.self.id);
+    const missing = { from: 0, until: 0 };
+    const text = await readTextIfExists(paths.intermediate);
+    if (text === undefined) return missing;
+    const [certificate] = parsePem(text, paths.intermediate);
+    const key = await readSecret(paths.intermediateKey);
+    // A certificate for another key can issue nothing.
+    if (key !== undefined && !certificate!.checkPrivateKey(createPrivateKey(key))) return missing;
     return { from: validFrom(certificate!) + clockToleranceMs, until: validUntil(certificate!) };
   }
 
