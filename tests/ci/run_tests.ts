@@ -18,6 +18,7 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
+import { clearTimeout, setTimeout } from "node:timers";
 import { parseArgs } from "node:util";
 import { readTree, root, type SourceFile } from "../lint/tree.ts";
 import { type Batch, batchesOf } from "./batches.ts";
@@ -68,10 +69,13 @@ async function run(job: Job, slot: number): Promise<TestCounts> {
   for (const stream of streams) stream.setEncoding("utf8").on("data", (text) => output += text);
   const timeoutMinutes = timeoutMinutesOf(job);
   const timer = setTimeout(() => {
-    output += `\nKilled: ${name} did not finish in ${timeoutMinutes} minutes.\n`;
+    const problem = lowPriority ? "printed nothing for" : "did not finish in";
+    output += `\nKilled: ${name} ${problem} ${timeoutMinutes} minutes.\n`;
     child.kill("SIGKILL");
     for (const stream of streams) stream.destroy(); // Its own children may hold the pipes open.
   }, timeoutMinutes * 60_000);
+  // A job of low priority waits for the CPU while others run, so only its silence shows a hang.
+  if (lowPriority) child.stdout.on("data", () => timer.refresh());
   const [code] = await once(child, "close");
   clearTimeout(timer);
   const counts = resultOf(output, code === 0);
