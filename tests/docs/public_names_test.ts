@@ -1,6 +1,5 @@
 // A name is public once the manual shows it. `deno task check` proves that shown imports exist.
 import assert from "node:assert/strict";
-import { join } from "node:path";
 import { currentRelease } from "../../plugins/shared/node/release.ts";
 import { rootPath, tempFolder } from "../harness/processes.ts";
 import { previousRelease, unpackInto } from "../upgrade/releases.ts";
@@ -25,8 +24,6 @@ Deno.test("each type that a shown name needs is exported, or is marked @internal
 Deno.test("each export that the previous manual showed remains, or has an upgrade step", async () => {
   await using folder = await tempFolder();
   await unpackInto(folder.path, previousRelease);
-  // This page of release 9 has internal names, and was no part of its manual.
-  await Deno.remove(join(folder.path, "docs", "design-names.md"));
   const wasShown = shownNames(folder.path);
   const before = new PublicApi(folder.path).exports.filter(({ name }) => wasShown.has(name));
   assert.ok(before.some(({ name }) => name === "createNode"));

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import { tempFolder } from "../harness/processes.ts";
+import { readFolders } from "./readers.ts";
 import { Runtime } from "./runtimes.ts";
 import { fixtureKey, stateFiles, unpackFixture } from "./state_fixtures.ts";
 
@@ -23,8 +24,8 @@ Deno.test("with a key, no stored value is readable in the state folder, seed fil
   await using folder = await tempFolder();
   await Runtime.current.run("write_state.ts", [folder.path], withKeys(fixtureKey));
   assert.deepEqual(await readableFiles(folder.path), []);
-  const child = await Runtime.current.run("read_state.ts", [folder.path], withKeys(fixtureKey));
-  const { contents } = await child.event<{ contents: Record<string, unknown> }>("contents");
+  const readings = [{ folder: folder.path, stateKey: fixtureKey }];
+  const [contents] = await readFolders(Runtime.current, "state", readings, withKeys(fixtureKey));
   assert.deepEqual([contents.settings, contents.flags, contents.seedFile, contents.backup], [
     { "in-snapshot": "one", "in-journal": "two" },
     { colour: "green" },

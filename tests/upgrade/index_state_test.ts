@@ -1,15 +1,10 @@
 // Indexes and a workflow with its own shards open after an upgrade, a restore and a rollback.
 import assert from "node:assert/strict";
 import { tempFolder } from "../harness/processes.ts";
+import { assertFixturesOpen, readFolder, writeUnfinalized } from "./readers.ts";
 import { hasIndexes, previousRelease, releases } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
-import {
-  isRestored,
-  optionsFor,
-  unpackFixture,
-  type Variant,
-  variantsOf,
-} from "./state_fixtures.ts";
+import { optionsFor, unpackFixture } from "./state_fixtures.ts";
 
 const expected = {
   teams: { blue: ["cleo", "bob", "ada"], red: [] },
@@ -18,31 +13,18 @@ const expected = {
   restored: 1,
 };
 
-async function assertOpens(runtime: Runtime, variant: Variant, ...args: string[]): Promise<void> {
-  const child = await runtime.run("read_indexes.ts", args, optionsFor(variant));
-  assert.deepEqual((await child.event<{ contents: unknown }>("contents")).contents, expected);
-}
-
-for (const release of releases.filter(hasIndexes)) {
-  for (const variant of variantsOf(release)) {
-    Deno.test(`the ${variant} indexes of release ${release} answer`, async () => {
-      await using folder = await tempFolder();
-      await unpackFixture(release, variant, folder.path, "indexes");
-      await assertOpens(Runtime.current, variant, folder.path);
-
-      if (!isRestored(release, variant)) return;
-      await using target = await tempFolder();
-      await assertOpens(Runtime.current, variant, target.path, `${folder.path}/indexes.backup`);
-    });
-  }
-}
+Deno.test("the indexes of each release answer", (t) =>
+  assertFixturesOpen(t, {
+    contents: "indexes",
+    releases: releases.filter(hasIndexes),
+    inFolder: () => expected,
+    inBackup: expected,
+  }));
 
 Deno.test("new indexes answer after a rollback", async () => {
-  await using folder = await tempFolder();
   await using previous = await Runtime.of(previousRelease);
-  await previous.run("bootstrap.ts", [folder.path], optionsFor("plain")); // So it is not finalized.
-  await Runtime.current.run("write_indexes.ts", [folder.path], optionsFor("plain"));
-  await assertOpens(previous, "plain", folder.path);
+  await using folder = await writeUnfinalized("indexes");
+  assert.deepEqual(await readFolder(previous, "indexes", folder.path), expected);
 });
 
 Deno.test("an index that release 5 left half migrated answers", async () => {

@@ -17,6 +17,12 @@ const additions: Readonly<Record<string, string>> = {};
 /** Optional input fields that the previous release ignores, by `<service>.<method>`. */
 const optionalInputs: Readonly<Record<string, string[]>> = {};
 
+/**
+ * Old forms that were deleted, as `<service>.<method>` or `command <kind>`. The previous release must
+ * have their replacements, and must not send them to a node that has those.
+ */
+const removals: readonly string[] = [];
+
 function withoutAdditions(service: string, method: MethodDescription): MethodDescription {
   const copy = structuredClone(method);
   const input = copy.input as { properties: Record<string, unknown> };
@@ -35,22 +41,32 @@ Deno.test("internal services and Raft commands keep what the previous release re
   await using previous = await Runtime.of(previousRelease);
   const [before, now] = [await protocolsOf(previous), await protocolsOf(Runtime.current)];
   const added: string[] = [];
+  const removed: string[] = [];
   for (const old of before.services) {
     const service = now.services.find(({ name }) => name === old.name);
     assert(service !== undefined && service.version >= old.version, `${old.name}: ${rules}`);
     const kept = service.version === old.version
       ? service.methods
       : service.methods.filter(({ name }) => old.methods.some((it) => it.name === name));
+    const remaining = old.methods.filter(({ name }) =>
+      service.methods.some((it) => it.name === name)
+    );
+    for (const method of old.methods) {
+      if (!remaining.includes(method)) removed.push(`${old.name}.${method.name}`);
+    }
     assert.deepEqual(
       kept.map((it) => withoutAdditions(old.name, it)),
-      old.methods,
+      remaining,
       `The methods of ${old.name} changed: ${rules}`,
     );
     if (service.version > old.version) added.push(`${service.name}@${service.version}`);
   }
   for (const [code, command] of Object.entries(before.commands)) {
-    assert.deepEqual(now.commands[Number(code)], command, `${command.kind} changed: ${rules}`);
+    const current = now.commands[Number(code)];
+    if (current === undefined) removed.push(`command ${command.kind}`);
+    else assert.deepEqual(current, command, `${command.kind} changed: ${rules}`);
   }
+  assert.deepEqual(removed, removals, `${removed.join(", ")} is gone: ${rules}`);
   for (const [code, { kind }] of Object.entries(now.commands)) {
     if (!(code in before.commands)) added.push(`command ${kind}`);
   }

@@ -44,6 +44,11 @@ export function hasSafeguards(release: Release): boolean {
   return release >= 8;
 }
 
+/** Whether a release has cluster-wide idempotency keys, long ids and early signals. */
+export function hasKeys(release: Release): boolean {
+  return release >= 10;
+}
+
 /** Looks up a release's commit in the changelog. */
 function commitOf(release: Release): string {
   const page = Deno.readTextFileSync(`${rootPath}CHANGELOG.md`);

@@ -1,4 +1,5 @@
 // Three processes of the previous release are upgraded one by one under load, and then rolled back.
+// Their own upgrade was never finalized, so the first node of the current code does that.
 import assert from "node:assert/strict";
 import { TestCluster } from "../harness/cluster.ts";
 import { mycnetAt } from "../harness/cluster_cli.ts";
@@ -84,7 +85,8 @@ class LoadedCluster implements AsyncDisposable {
   }
 }
 
-async function upgradeAndRollBack(format: number): Promise<void> {
+Deno.test("a rolling upgrade and a rollback fail no call and lose no write", async () => {
+  const olderFormat = previousRelease - 1;
   await using previous = await Runtime.of(previousRelease);
   await using folder = await TestCluster.create(ids.map((id) => ({ id, type: "sclerotia" })));
   const join = ids.map(() => `127.0.0.1:${freePort()}`);
@@ -92,11 +94,11 @@ async function upgradeAndRollBack(format: number): Promise<void> {
     const swim = { bindAddress: join[at], join };
     await folder.declare(id, ids, { plugins: { swim, replication: {}, greeter: undefined } });
   }
-  if (format < previousRelease) await Runtime.foundCluster(format, folder.configPath("a"));
+  await Runtime.foundCluster(olderFormat, folder.configPath("a"));
   await using cluster = new LoadedCluster(folder);
   for (const id of ids) await cluster.start(id, previous);
   await cluster.check();
-  assert.equal(await cluster.format(), format);
+  assert.equal(await cluster.format(), olderFormat);
 
   await cluster.start("a", Runtime.current);
   await cluster.check();
@@ -111,6 +113,11 @@ async function upgradeAndRollBack(format: number): Promise<void> {
     await cluster.check();
   }
   assert.equal(await cluster.format(), previousRelease);
+
+  // Only the first node's start differs in a cluster that has finalized the previous release.
+  await cluster.start("b", Runtime.current);
+  await cluster.check();
+  assert.equal(await cluster.format(), previousRelease);
   await cluster.finish();
 
   assert.deepEqual(cluster.values("failed"), []);
@@ -124,10 +131,4 @@ async function upgradeAndRollBack(format: number): Promise<void> {
   const runs = cluster.values("cron");
   assert(runs.length > 0);
   assert.equal(new Set(runs).size, runs.length, "a scheduled time ran twice");
-}
-
-for (const format of [previousRelease - 1, previousRelease]) {
-  const name =
-    `a rolling upgrade from format ${format} and a rollback fail no call and lose no write`;
-  Deno.test(name, () => upgradeAndRollBack(format));
-}
+});

@@ -5,12 +5,12 @@ import { dirname, join, relative } from "node:path";
 import { nodePermissions } from "../integration/encryption/permissions.ts";
 import { type Child, type ChildOptions, rootPath, startDeno } from "../harness/processes.ts";
 import { sharedFolder } from "../harness/shared_folder.ts";
-import { previousRelease, type Release, unpackInto } from "./releases.ts";
+import { type Release, unpackInto } from "./releases.ts";
 
 const programs = "tests/upgrade/programs";
 
 /** The oldest release that a simulation runs. */
-const oldestSimulated = previousRelease - 1;
+const oldestSimulated: Release = 9;
 
 /** The programs that send a signal or use the `vm` plugin, which a node may not by default. */
 const unconfined = new Set(["killed_migration.ts", "write_safeguards.ts", "read_safeguards.ts"]);

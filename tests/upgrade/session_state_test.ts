@@ -2,9 +2,10 @@
 import assert from "node:assert/strict";
 import { tempFolder } from "../harness/processes.ts";
 import { waitFor } from "../harness/wait.ts";
+import { assertFixturesOpen, readFolder, writeUnfinalized } from "./readers.ts";
 import { hasSessions, previousRelease, releases } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
-import { optionsFor, unpackFixture, type Variant, variantsOf } from "./state_fixtures.ts";
+import { optionsFor, unpackFixture } from "./state_fixtures.ts";
 
 const expected = {
   unfinished: ["committing"],
@@ -13,37 +14,27 @@ const expected = {
 };
 const recovered = { ...expected, unfinished: [] };
 
-async function contentsOf(runtime: Runtime, folder: string, variant: Variant): Promise<unknown> {
-  const child = await runtime.run("read_sessions.ts", [folder], optionsFor(variant));
-  return (await child.event<{ contents: unknown }>("contents")).contents;
-}
-
-for (const release of releases.filter(hasSessions)) {
-  for (const variant of variantsOf(release)) {
-    Deno.test(`the ${variant} sessions of release ${release} open, and their transaction commits`, async () => {
-      await using folder = await tempFolder();
-      await unpackFixture(release, variant, folder.path, "sessions");
-      assert.deepEqual(await contentsOf(Runtime.current, folder.path, variant), expected);
-    });
-  }
-}
+Deno.test("the sessions of each release open, and their transaction commits", (t) =>
+  assertFixturesOpen(t, {
+    contents: "sessions",
+    releases: releases.filter(hasSessions),
+    inFolder: () => expected,
+  }));
 
 Deno.test("new sessions survive a rollback and a second upgrade", async () => {
-  await using folder = await tempFolder();
   await using previous = await Runtime.of(previousRelease);
   const variant = "encrypted";
-  await previous.run("bootstrap.ts", [folder.path], optionsFor(variant)); // So it is not finalized.
-  await Runtime.current.run("write_sessions.ts", [folder.path], optionsFor(variant));
-  assert.deepEqual(await contentsOf(previous, folder.path, variant), expected);
-  assert.deepEqual(await contentsOf(Runtime.current, folder.path, variant), recovered);
+  await using folder = await writeUnfinalized("sessions", variant);
+  assert.deepEqual(await readFolder(previous, "sessions", folder.path, variant), expected);
+  assert.deepEqual(await readFolder(Runtime.current, "sessions", folder.path, variant), recovered);
 });
 
 Deno.test("the previous release opens sessions that the current code has converted", async () => {
   await using folder = await tempFolder();
   await using previous = await Runtime.of(previousRelease);
   await unpackFixture(3, "plain", folder.path, "sessions");
-  assert.deepEqual(await contentsOf(Runtime.current, folder.path, "plain"), expected);
-  assert.deepEqual(await contentsOf(previous, folder.path, "plain"), recovered);
+  assert.deepEqual(await readFolder(Runtime.current, "sessions", folder.path), expected);
+  assert.deepEqual(await readFolder(previous, "sessions", folder.path), recovered);
 });
 
 // A node replays its journals before it learns the cluster's format.
@@ -53,12 +44,13 @@ Deno.test("the previous release refuses the shard journals of a finalized cluste
   const options = optionsFor("plain");
   await Runtime.current.run("bootstrap.ts", [folder.path], options);
   await Runtime.current.run("write_sessions.ts", [folder.path], options);
-  await using old = previous.start("read_sessions.ts", [folder.path], options);
+  const readings = [{ folder: folder.path, stateKey: "" }];
+  await using old = previous.start("read_sessions.ts", [JSON.stringify(readings)]);
   await waitFor(
     "the refusal",
     () => old.stderr.join("\n"),
     (log) => /journal has format version/.test(log),
   );
   await old.kill();
-  assert.deepEqual(await contentsOf(Runtime.current, folder.path, "plain"), expected);
+  assert.deepEqual(await readFolder(Runtime.current, "sessions", folder.path), expected);
 });

@@ -4,6 +4,7 @@ import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { tempFolder } from "../harness/processes.ts";
+import { readFolder } from "./readers.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 import { optionsFor, unpackFixture, variantsOf } from "./state_fixtures.ts";
@@ -22,8 +23,7 @@ for (const variant of variantsOf(3)) {
     assert(Deno.statSync(path).size > 8e6);
     await Runtime.current.run("shrink_sessions.ts", [folder.path, path], optionsFor(variant));
     assert(Deno.statSync(path).size < 1e6);
-    const child = await previous.run("read_sessions.ts", [folder.path], optionsFor(variant));
-    const { balances } = (await child.event("contents")).contents;
+    const { balances } = await readFolder(previous, "sessions", folder.path, variant);
     assert.deepEqual(balances, {
       "in-database": 3,
       "in-journal": 5,

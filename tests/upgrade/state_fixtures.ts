@@ -13,11 +13,11 @@ import { type ChildOptions, tempFolder } from "../harness/processes.ts";
 import {
   hasHistory,
   hasIndexes,
+  hasKeys,
   hasSafeguards,
   hasSessions,
   hasTables,
   hasWork,
-  previousRelease,
   type Release,
   releases,
 } from "./releases.ts";
@@ -27,7 +27,15 @@ import { Runtime } from "./runtimes.ts";
 export type Variant = "plain" | "encrypted";
 
 /** What a fixture holds. The program `write_<contents>.ts` writes it. */
-type Contents = "state" | "sessions" | "work" | "indexes" | "history" | "tables" | "safeguards";
+export type Contents =
+  | "state"
+  | "sessions"
+  | "work"
+  | "indexes"
+  | "history"
+  | "tables"
+  | "safeguards"
+  | "keys";
 
 /** The files of a fixture by their relative paths: an octal mode, and gzip in base64. */
 type Archive = Record<string, { readonly mode: string; readonly gzip: string }>;
@@ -40,14 +48,14 @@ export function variantsOf(release: Release): readonly Variant[] {
   return release === 1 ? ["plain"] : ["plain", "encrypted"];
 }
 
-/** Whether the tests restore a fixture's backup. To save time, one variant stands for an old release. */
-export function isRestored(release: Release, variant: Variant): boolean {
-  return release === previousRelease || variant === "encrypted";
+/** Returns a variant's state key, or "". */
+export function stateKeyOf(variant: Variant): string {
+  return variant === "encrypted" ? fixtureKey : "";
 }
 
 /** How to run a program on a variant. */
 export function optionsFor(variant: Variant): ChildOptions {
-  return { env: { MYCNET_STATE_KEY: variant === "encrypted" ? fixtureKey : "" } };
+  return { env: { MYCNET_STATE_KEY: stateKeyOf(variant) } };
 }
 
 function archiveUrl(release: Release, variant: Variant, contents: Contents): URL {
@@ -81,6 +89,14 @@ export async function stateFiles(folder: string): Promise<string[]> {
     .map((it) => relative(folder, join(it.parentPath, it.name))).sort();
 }
 
+/** Reads a file. A node's last addresses are replaced, since they belong to this machine. */
+async function readPortable(path: string): Promise<Uint8Array> {
+  if (!path.endsWith("last_addresses")) return await Deno.readFile(path);
+  const stored = JSON.parse(await Deno.readTextFile(path));
+  const portable = { ...stored, place: "elsewhere", addresses: ["nowhere://a:1"] };
+  return new TextEncoder().encode(JSON.stringify(portable));
+}
+
 async function record(release: Release, contents: Contents): Promise<void> {
   await using runtime = await Runtime.of(release);
   for (const variant of variantsOf(release)) {
@@ -92,7 +108,7 @@ async function record(release: Release, contents: Contents): Promise<void> {
     const archive: Archive = {};
     for (const name of await stateFiles(folder.path)) {
       const path = join(folder.path, name);
-      const bytes = await Deno.readFile(path);
+      const bytes = await readPortable(path);
       const text = new TextDecoder().decode(bytes);
       assert(!text.includes("mycnet-test-"), `${name} holds a path of this machine`);
       const mode = ((await Deno.stat(path)).mode! & 0o777).toString(8);
@@ -115,4 +131,5 @@ if (import.meta.main) {
   if (hasHistory(release)) await record(release, "history");
   if (hasTables(release)) await record(release, "tables");
   if (hasSafeguards(release)) await record(release, "safeguards");
+  if (hasKeys(release)) await record(release, "keys");
 }

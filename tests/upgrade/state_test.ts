@@ -4,9 +4,10 @@ import { cp } from "node:fs/promises";
 import { formatVersions } from "../../plugins/shared/storage/formats.ts";
 import { rootPath, tempFolder } from "../harness/processes.ts";
 import { databaseLayout, folderLayout } from "./layout.ts";
+import { assertFixturesOpen, readFolder } from "./readers.ts";
 import { previousRelease, releases } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
-import { optionsFor, unpackFixture, type Variant, variantsOf } from "./state_fixtures.ts";
+import { optionsFor, unpackFixture, variantsOf } from "./state_fixtures.ts";
 
 const firstContents = {
   cluster: "fixture",
@@ -27,27 +28,18 @@ const allContents = {
   backup: { "in-snapshot": "one" },
 };
 
-async function contentsOf(runtime: Runtime, folder: string, variant: Variant): Promise<unknown> {
-  const child = await runtime.run("read_state.ts", [folder], optionsFor(variant));
-  return (await child.event<{ contents: unknown }>("contents")).contents;
-}
-
-for (const release of releases) {
-  for (const variant of variantsOf(release)) {
-    Deno.test(`the ${variant} state folder of release ${release} opens with all its contents`, async () => {
-      await using folder = await tempFolder();
-      await unpackFixture(release, variant, folder.path);
-      const expected = release === 1 ? firstContents : allContents;
-      assert.deepEqual(await contentsOf(Runtime.current, folder.path, variant), expected);
-    });
-  }
-}
+Deno.test("the state folder of each release opens with all its contents", (t) =>
+  assertFixturesOpen(t, {
+    contents: "state",
+    releases,
+    inFolder: (release) => release === 1 ? firstContents : allContents,
+  }));
 
 /** Tables of this release that the previous one never reads, by the end of their file's path. */
 const ignoredTables: Record<string, string> = {};
 
 /** Files of this release that the previous one never reads. */
-const ignoredFiles = ["state/nodes/a/last_addresses"];
+const ignoredFiles: string[] = [];
 
 function withoutIgnored(layout: Record<string, unknown>): Record<string, unknown> {
   for (const path of ignoredFiles) delete layout[path];
@@ -69,7 +61,7 @@ for (const variant of variantsOf(previousRelease)) {
     // If this fails, a format has changed: see "Changing a format" in CONTRIBUTING.md.
     assert.deepEqual(withoutIgnored(await folderLayout(now)), await folderLayout(before));
     await using previous = await Runtime.of(previousRelease);
-    assert.deepEqual(await contentsOf(previous, now, variant), allContents);
+    assert.deepEqual(await readFolder(previous, "state", now, variant), allContents);
   });
 }
 
@@ -96,7 +88,7 @@ Deno.test("a migration of delivery.db that is killed leaves the old schema or th
   }
   await killAfter("COMMIT");
   assert.equal((await layout()).version, formatVersions["delivery.db"]);
-  assert.deepEqual(await contentsOf(Runtime.current, fixture, "plain"), firstContents);
+  assert.deepEqual(await readFolder(Runtime.current, "state", fixture, "plain"), firstContents);
 });
 
 Deno.test("plugins/shared/storage/README.md has the version of every format", async () => {

@@ -1,15 +1,9 @@
 // Jobs and runs in every state finish after an upgrade, a restore and a rollback.
 import assert from "node:assert/strict";
 import { tempFolder } from "../harness/processes.ts";
+import { assertFixturesOpen, readFolders, writeUnfinalized } from "./readers.ts";
 import { hasWork, previousRelease, releases } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
-import {
-  isRestored,
-  optionsFor,
-  unpackFixture,
-  type Variant,
-  variantsOf,
-} from "./state_fixtures.ts";
 
 /** A result names the program that ran each part, so work that ran again would show. */
 const expected = {
@@ -48,39 +42,21 @@ const expected = {
   payments: [1],
 };
 
-async function assertOpens(runtime: Runtime, variant: Variant, ...args: string[]): Promise<void> {
-  const child = await runtime.run("read_work.ts", args, optionsFor(variant));
-  assert.deepEqual((await child.event<{ contents: unknown }>("contents")).contents, expected);
-}
-
-/** Restores a folder's backup into a new cluster. */
-async function assertRestores(runtime: Runtime, variant: Variant, folder: string): Promise<void> {
-  await using target = await tempFolder();
-  await assertOpens(runtime, variant, target.path, `${folder}/work.backup`);
-}
-
-for (const release of releases.filter(hasWork)) {
-  for (const variant of variantsOf(release)) {
-    Deno.test(`the jobs and runs in the ${variant} state folder of release ${release} finish`, async () => {
-      await using folder = await tempFolder();
-      await unpackFixture(release, variant, folder.path, "work");
-      await assertOpens(Runtime.current, variant, folder.path);
-    });
-
-    if (!isRestored(release, variant)) continue;
-    Deno.test(`the jobs and runs in the ${variant} backup of release ${release} finish`, async () => {
-      await using folder = await tempFolder();
-      await unpackFixture(release, variant, folder.path, "work");
-      await assertRestores(Runtime.current, variant, folder.path);
-    });
-  }
-}
+Deno.test("the jobs and runs of each release finish", (t) =>
+  assertFixturesOpen(t, {
+    contents: "work",
+    releases: releases.filter(hasWork),
+    inFolder: () => expected,
+    inBackup: expected,
+  }));
 
 Deno.test("new jobs and runs finish after a rollback, also from a backup", async () => {
-  await using folder = await tempFolder();
   await using previous = await Runtime.of(previousRelease);
-  await previous.run("bootstrap.ts", [folder.path], optionsFor("plain")); // So it is not finalized.
-  await Runtime.current.run("write_work.ts", [folder.path], optionsFor("plain"));
-  await assertOpens(previous, "plain", folder.path);
-  await assertRestores(previous, "plain", folder.path);
+  await using folder = await writeUnfinalized("work");
+  await using target = await tempFolder();
+  const found = await readFolders(previous, "work", [
+    { folder: folder.path, stateKey: "" },
+    { folder: target.path, stateKey: "", backup: `${folder.path}/work.backup` },
+  ]);
+  assert.deepEqual(found, [expected, expected]);
 });

@@ -2,7 +2,7 @@
 import type { Hello } from "@mycnet/protocols/negotiation";
 
 /** The number of this release. docs/operations/upgrading.md lists the earlier ones. */
-export const currentRelease = 10;
+export const currentRelease = 11;
 
 /** The gossip tag that holds a node's release. */
 export const releaseTag = "mycnet.rel";

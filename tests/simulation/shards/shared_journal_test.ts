@@ -104,8 +104,8 @@ scenario("the only copy does not answer from a damaged parked file", once, async
   await world.append("busy");
 });
 
-scenario("at format 9, every file has a version that release 9 reads", once, async (sim) => {
-  const world = await ManyLogs.start(sim, { hosts: "x", logs, format: 9 });
+scenario("at format 10, every file has a version that release 10 reads", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "x", logs, format: 10 });
   await world.append("quiet");
   await world.unhost("quiet");
   await world.fill("busy", 10);
@@ -116,7 +116,7 @@ scenario("at format 9, every file has a version that release 9 reads", once, asy
     const group = decodeGroup(bytes, new DataView(bytes.buffer, bytes.byteOffset), 0);
     return group?.records[0][0] ?? [];
   });
-  assert.deepEqual(new Set(versions), new Set([3, 7]));
+  assert.deepEqual(new Set(versions), new Set([3, 8]));
 });
 
 scenario("a drop removes a log's entries from the disk, and no others", once, async (sim) => {

@@ -1,4 +1,4 @@
-/** Opens the folder that write_safeguards.ts filled, and prints what it finds as one line of JSON. */
+/** Opens folders that write_safeguards.ts filled. */
 import { virtualMachines } from "../../../core/contracts/vm.ts";
 import { codeOf, type Node, type PrimaryRegion } from "../../../mod.ts";
 import { waitFor } from "../../harness/wait.ts";
@@ -13,8 +13,7 @@ import {
   reasonLike,
   setMinute,
 } from "./safeguards.ts";
-
-const [folder] = Deno.args;
+import { readEach } from "./read_each.ts";
 
 /** The lives end at minutes 50 and 70. Counted from the updates, they would end at 70 and 110. */
 async function readPasses(node: Node): Promise<object> {
@@ -52,7 +51,7 @@ async function readGuests(node: Node): Promise<object> {
   return { listed, namesakes, afterRemoval: (await guests.list()).map((it) => it.name) };
 }
 
-async function readConsumer(node: Node): Promise<object> {
+async function readConsumer(folder: string, node: Node): Promise<object> {
   const handled: string[] = [];
   await using _consumer = node.follow(notes, "copy", (changes) => {
     for (const { key, cause } of changes) handled.push(`${key} by ${cause?.kind ?? "listing"}`);
@@ -68,13 +67,15 @@ async function readConsumer(node: Node): Promise<object> {
   return { beforeRetry, wasParked, afterRetry: handled };
 }
 
-setMinute(60);
-await using node = await startNode(folder, "a", memoryPlugins);
-await hostTables(node);
-const contents = {
-  guests: await readGuests(node),
-  heap: await readHeap(node),
-  consumer: await readConsumer(node),
-  passes: await readPasses(node),
-};
-console.log(JSON.stringify({ event: "contents", contents }));
+// One at a time, because each moves the clock.
+await readEach(async (folder) => {
+  setMinute(60);
+  await using node = await startNode(folder, "a", memoryPlugins);
+  await hostTables(node);
+  return {
+    guests: await readGuests(node),
+    heap: await readHeap(node),
+    consumer: await readConsumer(folder, node),
+    passes: await readPasses(node),
+  };
+}, 1);

@@ -1,4 +1,4 @@
-/** Opens the folder that write_state.ts filled, and prints what it holds as one line of JSON. */
+/** Opens folders that write_state.ts filled. */
 import { existsSync } from "node:fs";
 import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
@@ -7,14 +7,12 @@ import { sporeExchange, spores } from "../../../core/contracts/spores.ts";
 import { cronRecords } from "../../../plugins/shared/coordination/cron_records.ts";
 import type { Node } from "../../../mod.ts";
 import { askAdmin } from "./admin.ts";
-import { setClock, startNode, writtenAt } from "./fixture_node.ts";
+import { startNode } from "./fixture_node.ts";
 import { waitFor } from "../../harness/wait.ts";
-
-const [folder] = Deno.args;
-setClock(writtenAt + 3_600_000);
+import { readEach } from "./read_each.ts";
 
 /** Starts the receiver of the pending messages, which also proves both nodes' keys. */
-async function receive(sender: Node): Promise<object> {
+async function receive(folder: string, sender: Node): Promise<object> {
   const messages: string[] = [];
   await using node = await startNode(folder, "b");
   node.handle("custom.note", (bytes) => void messages.push(new TextDecoder().decode(bytes)));
@@ -42,7 +40,7 @@ async function readRecords(node: Node): Promise<object> {
 }
 
 /** Reads the seed file on a node that cannot have replaced it, since it is no full node. */
-async function readSeedFile(): Promise<string[]> {
+async function readSeedFile(folder: string): Promise<string[]> {
   await using node = await startNode(folder, "b", { seed: { location: "seed/seed.json" } });
   await node.get(spores).loaded;
   const found = Promise.withResolvers<string[]>();
@@ -57,19 +55,21 @@ async function readSeedFile(): Promise<string[]> {
   return await found.promise;
 }
 
-async function restoreBackup(node: Node): Promise<object> {
+async function restoreBackup(folder: string, node: Node): Promise<object> {
   const body = await Deno.readFile(`${folder}/coordination.backup`);
   await askAdmin(folder, node, "coordination/state", { method: "POST", body });
   return await valuesOf(node, "settings", "primary");
 }
 
-const hasRecords = existsSync(`${folder}/coordination.backup`);
-await using node = await startNode(folder, "a");
-const contents = {
-  cluster: node.self.cluster,
-  adminStatus: (await askAdmin(folder, node, "network/health")).status,
-  ...hasRecords && await readRecords(node),
-  ...await receive(node),
-  ...hasRecords && { seedFile: await readSeedFile(), backup: await restoreBackup(node) },
-};
-console.log(JSON.stringify({ event: "contents", contents }));
+await readEach(async (folder) => {
+  const hasRecords = existsSync(`${folder}/coordination.backup`);
+  await using node = await startNode(folder, "a");
+  return {
+    cluster: node.self.cluster,
+    adminStatus: (await askAdmin(folder, node, "network/health")).status,
+    ...hasRecords && await readRecords(node),
+    ...await receive(folder, node),
+    ...hasRecords &&
+      { seedFile: await readSeedFile(folder), backup: await restoreBackup(folder, node) },
+  };
+});

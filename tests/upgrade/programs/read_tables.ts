@@ -1,14 +1,12 @@
-/**
- * Opens the folder that write_tables.ts filled, and prints what it holds as one line of JSON. With a
- * second argument, it creates a cluster in the folder instead, and restores that backup.
- */
+/** Opens folders that write_tables.ts filled, or restores their backups. */
 import { backups } from "../../../core/contracts/backups.ts";
 import { delivery } from "../../../core/contracts/messenger.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { codeOf, type Node } from "../../../mod.ts";
 import { waitFor } from "../../harness/wait.ts";
-import { setClock, startNode, writtenAt } from "./fixture_node.ts";
+import { startNode } from "./fixture_node.ts";
 import { articles, hostTables, hostTally, note, orders } from "./tables.ts";
+import { readEach } from "./read_each.ts";
 
 async function readTables(node: Node): Promise<object> {
   const table = node.table(articles);
@@ -45,11 +43,9 @@ async function readRest(node: Node): Promise<object> {
   };
 }
 
-const [folder, backup] = Deno.args;
-if (backup !== undefined) await import("./bootstrap.ts");
-setClock(writtenAt + 3_600_000);
-await using node = await startNode(folder, "a", { replication: {} });
-await hostTables(node);
-if (backup !== undefined) await node.get(backups).restore(() => [Deno.readFileSync(backup)]);
-const contents = { ...await readTables(node), ...backup === undefined && await readRest(node) };
-console.log(JSON.stringify({ event: "contents", contents }));
+await readEach(async (folder, backup) => {
+  await using node = await startNode(folder, "a", { replication: {} });
+  await hostTables(node);
+  if (backup !== undefined) await node.get(backups).restore(() => [Deno.readFileSync(backup)]);
+  return { ...await readTables(node), ...backup === undefined && await readRest(node) };
+});

@@ -13,7 +13,7 @@ import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
  * have the same layout. A higher number only keeps out an older release, which would otherwise
  * replay the journal before it learns that the cluster no longer admits it.
  */
-const previousVersion = 7;
+const previousVersion = 8;
 /** A checkpoint is due once this many segments are full. */
 export const checkpointSegments = 4;
 /** A write that takes longer counts as a stalled disk, in ms. */
