@@ -2,7 +2,8 @@
 import assert from "node:assert/strict";
 import { DatabaseSync } from "node:sqlite";
 import { TestCluster } from "../harness/cluster.ts";
-import { type Child, startMycnet } from "../harness/processes.ts";
+import { mycnetAt } from "../harness/cluster_cli.ts";
+import type { Child } from "../harness/processes.ts";
 import { waitFor } from "../harness/wait.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
@@ -37,10 +38,8 @@ Deno.test(`accept-loss names a lost job, and release ${previousRelease} serves t
     return (await running.get(id)!.event<{ answer: string }>(line)).answer;
   };
   const mycnet = async (...words: string[]) => {
-    const where = ["--state-dir", cluster.stateDir, "--node", "a"];
-    await using command = startMycnet(["sessions", ...words, ...where]);
-    await command.ended();
-    return [...command.stdout, ...command.stderr].join("\n");
+    const printed = await mycnetAt(cluster, "a", "sessions", ...words);
+    return printed.slice("0 ".length);
   };
 
   await start("a", fourth);

@@ -1,5 +1,6 @@
 // A cluster that release 1 created has no Raft group.
 import assert from "node:assert/strict";
+import { runMycnet } from "../harness/cluster_cli.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import { nodeArguments, rootPath, startDeno, started, tempFolder } from "../harness/processes.ts";
 import { Runtime } from "./runtimes.ts";
@@ -13,13 +14,12 @@ clusterTest(
     const [old, current] = [`${release.path}mod.ts`, `${rootPath}mod.ts`];
     const start = (entry: string, ...args: string[]) =>
       startDeno(["run", "-qA", entry, ...args], { cwd: folder.path });
-    const run = async (entry: string, line: string) => {
-      await using child = start(entry, ...line.split(" "));
-      const { code } = await child.ended();
-      return { code, text: [...child.stdout, ...child.stderr].join("\n") };
+    const run = async (line: string) => {
+      const { code, stdout, stderr } = await runMycnet(line.split(" "), folder.path);
+      return { code, text: [...stdout, ...stderr].join("\n") };
     };
     const succeeds = async (line: string) => {
-      const { code, text } = await run(current, line);
+      const { code, text } = await run(line);
       assert.equal(code, 0, `mycnet ${line}: ${text}`);
     };
     const node = (id: string, ...args: string[]) =>
@@ -35,10 +35,11 @@ clusterTest(
     const healthOfA = (wanted: (text: string) => boolean) =>
       waitFor(
         "the health of a",
-        async () => (await run(current, "status --node a --json")).text,
+        async () => (await run("status --node a --json")).text,
         wanted,
       );
-    assert.equal((await run(old, "init --nodes a,b")).code, 0);
+    await using init = start(old, "init", "--nodes", "a,b");
+    assert.equal((await init.ended()).code, 0);
 
     await using a = node("a");
     const seed = `--seed=${(await started(a)).addresses[0]}`;
@@ -47,12 +48,12 @@ clusterTest(
     const text = await healthOfA((it) => it.includes("`mycnet coordination bootstrap --yes`"));
     assert.doesNotMatch(text, /service calls to and from/);
 
-    assert.equal((await run(current, "coordination bootstrap --node a")).code, 2);
+    assert.equal((await run("coordination bootstrap --node a")).code, 2);
     await succeeds("coordination bootstrap --yes --node a");
     await succeeds("store set settings limit 5 --node b");
     await healthOfA((it) => !it.includes("no Raft group"));
     for (const id of ["a", "b"]) {
-      const again = await run(current, `coordination bootstrap --yes --node ${id}`);
+      const again = await run(`coordination bootstrap --yes --node ${id}`);
       assert.match(again.text, /already has a Raft group/);
     }
 
@@ -61,7 +62,7 @@ clusterTest(
     await succeeds("store set settings limit 6 --node b");
     await succeeds("coordination restore all.backup --yes --node b");
     for (const id of ["b", "a"]) {
-      assert.equal((await run(current, `store get settings limit --node ${id}`)).text, "5");
+      assert.equal((await run(`store get settings limit --node ${id}`)).text, "5");
     }
   },
 );

@@ -1,7 +1,8 @@
 // Queues in a cluster with nodes of the previous release.
 import assert from "node:assert/strict";
 import { TestCluster } from "../harness/cluster.ts";
-import { type Child, startMycnet } from "../harness/processes.ts";
+import { mycnetAt } from "../harness/cluster_cli.ts";
+import type { Child } from "../harness/processes.ts";
 import { waitFor } from "../harness/wait.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
@@ -50,9 +51,7 @@ Deno.test("queues run through an upgrade, with a worker and a client of the prev
     await assertRuns(id);
   }
 
-  const where = ["--state-dir", cluster.stateDir, "--node", "a"];
-  await using finalize = startMycnet(["upgrade", "finalize", ...where]);
-  assert.equal((await finalize.ended()).code, 0, finalize.stderr.join("\n"));
+  assert.match(await mycnetAt(cluster, "a", "upgrade", "finalize"), /^0 /);
   for (const id of running.keys()) await assertRuns(id);
   await transfer();
   for (const id of running.keys()) {
