@@ -228,7 +228,7 @@ export interface Maintenance {
   /**
    * Has a node take no new work that another node can do, and returns its report.
    * @param ms for how long, at most a minute; renew it as needed. 0 ends it.
-   * @throws `invalid_argument` from a node of release 9; `restart_running` as `restart` does.
+   * @throws `restart_running` as `restart` does.
    */
   quiesce?(id: string, turn: string, ms: number): Promise<NodeReport>;
   /**

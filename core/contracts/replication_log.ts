@@ -191,8 +191,6 @@ export interface HostedLog extends AsyncDisposable {
 export interface LogRoutes {
   /** The number of shards, or undefined while this node does not know the log. */
   readonly shards: number | undefined;
-  /** The cluster's format: the previous release's until this node has read it. */
-  readonly format?: number;
   /** The nodes that are recorded as hosts. Some may be down. */
   readonly hosts?: readonly { readonly node: string }[];
   /** Returns the shard of a key, or undefined while this node does not know the log. */

@@ -1,8 +1,8 @@
 /**
  * How the directory describes the values that JSON lacks, and how gateways publish them.
  *
- * Release 9 describes a date as any value, and compares descriptions as text, without their titles.
- * So the directory has a value's type as its title, and both releases find equal schemas equal.
+ * The directory describes such a value as any value, with its type as the title. Nodes compare
+ * descriptions as text, so another form would make equal schemas differ between releases.
  */
 import type {
   AnySchema,

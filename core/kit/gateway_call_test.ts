@@ -29,7 +29,7 @@ Deno.test("only strings and numbers can be read as text, and null is absent", ()
   }
 });
 
-Deno.test("the claims of a gateway of release 9 get their types too", () => {
+Deno.test("a claim that is JSON text gets its type, unless it is listed as text", () => {
   const client = clientOf({ "client": "ada", "client.admin": "false", "client.id": "007" })!;
   assert.deepEqual({ ...client.typedClaims }, { admin: false, id: "007" });
   assert.throws(() => client.claims.admin, TypeError);

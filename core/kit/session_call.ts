@@ -66,8 +66,6 @@ export interface TableCaller {
   readonly mask?: readonly object[] | undefined;
   /** With the mask: the input as that schema parses it, in a list that is empty if it is the same. */
   readonly parsed?: readonly unknown[] | undefined;
-  /** True if an update's changes were computed from the record. Only a host of release 9 reads it. */
-  readonly isEdit?: boolean | undefined;
   /** The fields that an update removes, even if they allow null. */
   readonly removed?: readonly string[] | undefined;
   /** The digest that the whole record must still have. */

@@ -3,7 +3,7 @@
  *
  * Its host only says that it may have changed, and the watcher then reads it as any reader does. So
  * each value passes the same checks and conversions as a `get`, and a slow watcher skips to the
- * latest. While there are no notices, as from a host of release 9, it reads about once a second.
+ * latest. While there are no notices, as during an outage, it reads about once a second.
  */
 import { isDeepStrictEqual } from "node:util";
 import type { ServiceDefinition, StreamMethod } from "../contracts/services.ts";

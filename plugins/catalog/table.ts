@@ -314,7 +314,7 @@ export const table: PluginTable = {
   "replication": {
     load: () => import("../memory/replication.ts"),
     defaultFor: replication,
-    brings: ["file", "mycnet.upgrade"],
+    brings: ["file"],
   },
   "vm": { load: () => import("../memory/machines/vm.ts") },
 

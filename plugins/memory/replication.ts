@@ -62,7 +62,6 @@ import { Regions } from "./replication/regions.ts";
 import { Suspension } from "./replication/suspension.ts";
 import { memoryFamilies, memoryHealth, memoryRoutes } from "./replication/views.ts";
 import { RestoreVerifier } from "./replication/restore_verifier.ts";
-import { upgrade } from "../shared/node/cluster_format.ts";
 import { guardOwner } from "../shared/node/owner_guard.ts";
 
 /** The replication plugin. */
@@ -84,7 +83,6 @@ const plugin: Plugin<Replication> = definePlugin({
     auditLogs: live(auditLogs),
     memberStates: live(memberStates),
     spores: live(spores),
-    upgrades: live(upgrade),
   },
   config: z.strictObject({
     maxRegionBytes: z.int().min(0).default(2 ** 32)
@@ -122,7 +120,6 @@ const plugin: Plugin<Replication> = definePlugin({
       ask,
       needsRemoteBackup,
       hasStore: needs.store !== undefined,
-      isFinalized: async () => (await [...needs.upgrades][0]?.status())?.finalized === true,
       isRemoved: (node) => scope.needs.nodeRemoval.plan(node).isRemoved,
       seemsToRun: (node) => seemsToRun(scope.needs, node),
     };

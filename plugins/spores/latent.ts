@@ -41,7 +41,7 @@ import {
   sporesCaughtUp,
   withTimeout,
 } from "../../core/mod.ts";
-import { type DirectoryRecord, partKind, partsRelease } from "../shared/calls/service_record.ts";
+import type { DirectoryRecord } from "../shared/calls/service_record.ts";
 import { noGossipFields } from "../shared/network/no_gossip.ts";
 import type { PingedLink } from "../shared/network/pinged_link.ts";
 import { BootGate } from "../shared/node/readiness.ts";
@@ -118,11 +118,6 @@ function offersNothing({ spore: { kind }, value }: HeldSpore): boolean {
   return services.length === 0 && parts === undefined && topics === undefined;
 }
 
-/** True if a peer's release lacks a spore's kind. It would get and reject it in every comparison. */
-function isTooNew({ spore: { kind } }: HeldSpore, peer: string, peers: Peers): boolean {
-  return kind === partKind && (peers.get(peer)?.release ?? partsRelease) < partsRelease;
-}
-
 function trySend(link: PeerLink, fields: MessageFields, bytes: Uint8Array): void {
   try {
     link.send(frameType, fields, bytes);
@@ -196,7 +191,7 @@ export class LinkExchange implements LatentExchange, Disposable {
       },
       isHub: (link) => announcements.isHub(link),
       withholds: (held, link) =>
-        this.deletions.withholds(held.spore, link!) || isTooNew(held, link!.peer.id, peers) ||
+        this.deletions.withholds(held.spore, link!) ||
         !boot.isOpen && held.spore.origin === self && offersNothing(held),
       answer: (link, bytes) => trySend(link, lastInLine, bytes),
       refused: (link, refusal) => host.emit(sporeRefused, { ...refusal, from: link.peer.id }),

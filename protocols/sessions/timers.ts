@@ -36,7 +36,7 @@ export interface TimerOrigin {
   readonly version: number;
   /** How many fields of the input that version strips. */
   readonly strippedFields: number;
-  /** The fields that it declares. Release 9 neither writes nor reads them. */
+  /** The fields that it declares. Absent if release 9 has stored the timer. */
   readonly sentFields?: string | undefined;
 }
 

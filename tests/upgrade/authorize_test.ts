@@ -2,7 +2,6 @@
 import { client, sessions } from "@mycnet/client";
 import assert from "node:assert/strict";
 import { TestCluster } from "../harness/cluster.ts";
-import { mycnetAt } from "../harness/cluster_cli.ts";
 import { patienceMs, waitFor } from "../harness/wait.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
@@ -68,7 +67,7 @@ async function declareSite(): Promise<TestCluster> {
   return cluster;
 }
 
-Deno.test("an older gateway's list of guarded names outlasts a newer server, and a rollback", async () => {
+Deno.test("an older gateway follows a newer server's rule, and refuses a server without one", async () => {
   await using old = await Runtime.of(previousRelease);
   await using cluster = await declareSite();
   const a = cluster.configPath("a");
@@ -83,31 +82,6 @@ Deno.test("an older gateway's list of guarded names outlasts a newer server, and
   assert.match(await outcomeAt(front, "bob"), /may not call/);
 
   await upgraded.stop();
-  await using withoutRule = Runtime.current.start("authorize_node.ts", [a]);
+  await using _withoutRule = Runtime.current.start("authorize_node.ts", [a]);
   assert.match(await outcomeAt(front, "bob"), /has an `authorize` function/);
-
-  await Promise.all([front.stop(), withoutRule.stop()]);
-  await using _rolledBack = old.start("authorize_node.ts", [a]);
-  await using newFront = old.start("authorize_node.ts", [b]);
-  assert.match(await outcomeAt(newFront, "bob"), /has an `authorize` function/);
-});
-
-Deno.test("a rolling upgrade stops before it closes a name, and at a gateway that has", async () => {
-  await using old = await Runtime.of(previousRelease);
-  await using cluster = await declareSite();
-  await using _server = old.start("authorize_node.ts", [cluster.configPath("a")]);
-  await using front = old.start("authorize_node.ts", [cluster.configPath("b")]);
-  assert.equal(await outcomeAt(front, "bob"), "answered");
-  assert.match(await mycnetAt(cluster, "a", "rolling-restart"), /close room at the gateway of b/);
-  // These pass the check, and then find that the test's nodes have no supervisor.
-  for (const flags of [["--only", "a"], ["--adds-authorize"], ["--force"]]) {
-    assert.match(await mycnetAt(cluster, "a", "rolling-restart", ...flags), /no supervisor/);
-  }
-
-  await front.stop();
-  await using upgraded = Runtime.current.start("authorize_node.ts", [cluster.configPath("b")]);
-  assert.match(await outcomeAt(upgraded, "bob"), /has an `authorize` function/);
-  const { blocksDeploy, reason } = await upgraded.event("degraded");
-  assert.match(reason, /refuses requests for "room"/);
-  assert.equal(blocksDeploy, true);
 });

@@ -1,13 +1,11 @@
-// The upgrade of a type whose schema converts values, which only the previous release allows.
+// What was stored through a schema that converts values, which release 9 was the last to allow.
 import assert from "node:assert/strict";
 import { z } from "zod";
 import * as runtime from "../../mod.ts";
 import { simulate, simulatedNode } from "../../simulation.ts";
-import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
 const current = { ...runtime, simulatedNode };
-const patient = { timeout: "60s" };
 const price = z.number().transform((euros) => 100 * euros);
 const name = z.string();
 
@@ -40,115 +38,6 @@ async function startNodes(sim, programs: Map<string, { code; host(node): { whenR
   return { nodes, whenReady };
 }
 
-/** The deploys of the upgrade step: each one's definition, what it writes, and how it reads cents. */
-const both = (euros: number) => ({ price: euros, cents: 100 * euros });
-const retiredFields = ["price"];
-const steps = {
-  original: {
-    parts: { version: 1, state: z.object({ name, price }) },
-    write: (euros: number) => ({ price: euros }),
-    read: (it) => it.price,
-  },
-  expanded: {
-    parts: { version: 2, state: z.object({ name, price, cents: z.int().optional() }) },
-    write: both,
-    read: (it) => it.price,
-  },
-  switched: {
-    parts: {
-      version: 3,
-      retiredFields,
-      state: z.object({ name, price: price.optional(), cents: z.int() }),
-    },
-    write: both,
-    read: (it) => it.cents,
-  },
-  contracted: {
-    parts: { version: 4, retiredFields, state: z.object({ name, cents: z.int() }) },
-    write: (euros: number) => ({ cents: 100 * euros }),
-    read: (it) => it.cents,
-  },
-};
-
-function programOf(code, step) {
-  const type = code.defineTable("product", { ...step.parts, shards: 3 });
-  return { code, step, type, host: (node) => [node.host(type)] };
-}
-
-/** Writes the prices of a few products through each running node in turn, and checks each read. */
-class Load {
-  readonly euros = new Map<string, number>();
-  /** The node that is about to stop, and so gets no request. */
-  stopping: string | undefined;
-  request: Promise<void> = Promise.resolve();
-  count = 0;
-  isOver = false;
-
-  constructor(readonly nodes, readonly programs) {}
-
-  async run(): Promise<void> {
-    while (!this.isOver) {
-      const names = [...this.nodes.keys()].filter((it) => it !== this.stopping);
-      this.request = this.#use(names[++this.count % names.length], `k${this.count % 7}`);
-      await this.request;
-      await new Promise((resolve) => setTimeout(resolve, 100));
-    }
-  }
-
-  async #use(node: string, key: string): Promise<void> {
-    const { step, type } = this.programs.get(node);
-    const table = this.nodes.get(node).value.table(type);
-    const record = await table.get(key, patient);
-    if (record !== undefined) assert.equal(step.read(record), 100 * this.euros.get(key)!);
-    const fields = step.write(this.count);
-    const kind = record === undefined ? 0 : this.count % 5;
-    if (kind < 2) await table.put(key, { name: key, ...fields }, patient);
-    else if (kind < 4) await table.update(key, fields, patient);
-    else return void await table.update(key, { name: `${this.count}` }, patient);
-    this.euros.set(key, this.count);
-  }
-}
-
-Deno.test("a conversion moves to the callers under load, and each deploy can be rolled back", async () => {
-  await using release = await Runtime.of(previousRelease);
-  const previous = await load(release);
-  await simulate({ seed: 1, runs: 1 }, async (sim) => {
-    const programs = new Map([..."abc"].map((it) => [it, programOf(previous, steps.original)]));
-    const { nodes, whenReady } = await startNodes(sim, programs);
-    const table = () => nodes.get("a").value.table(programs.get("a")!.type);
-    await table().put("untouched", { name: "Tea", price: 3 }, patient);
-    const load = new Load(nodes, programs);
-    const deploy = async (code, step): Promise<void> => {
-      for (const [name, node] of nodes) {
-        load.stopping = name;
-        await load.request;
-        await node.stop();
-        programs.set(name, programOf(code, step));
-        await node.start();
-        load.stopping = undefined;
-        await whenReady();
-      }
-      assert.equal(step.read(await table().get("untouched", patient)), 300);
-    };
-    const upgrade = async (): Promise<void> => {
-      await deploy(previous, steps.expanded);
-      await table().updateMany({ prefix: "" }, (it) => void (it.cents = it.price));
-      await deploy(previous, steps.switched);
-      await deploy(previous, steps.expanded);
-      await deploy(previous, steps.switched);
-      for (const code of [previous, current, previous, current]) {
-        await deploy(code, steps.contracted);
-      }
-      load.isOver = true;
-    };
-    await Promise.all([load.run(), upgrade()]);
-    assert.ok(load.count > 500, `only ${load.count} requests ran`);
-    for (const [key, euros] of load.euros) {
-      assert.equal((await table().get(key, patient)).cents, 100 * euros);
-    }
-  });
-});
-
 const converting = z.object({
   name,
   price,
@@ -165,9 +54,9 @@ const asStored = z.object({
   slug: z.string(),
 });
 
-Deno.test("what the previous release has stored through conversions opens whole", async () => {
-  await using release = await Runtime.of(previousRelease);
-  const previous = await load(release);
+Deno.test("what release 9 has stored through conversions opens whole", async () => {
+  await using release = await Runtime.of(9);
+  const ninth = await load(release);
   const at = new Date(5);
   const input = { name: "Tea", price: 5, at: at.toISOString(), status: "?", lines: [{ price: 2 }] };
   const stored = {
@@ -193,7 +82,7 @@ Deno.test("what the previous release has stored through conversions opens whole"
     return { code, table, type, host };
   };
   await simulate({ seed: 1, runs: 1 }, async (sim) => {
-    const before = programWith(previous, converting);
+    const before = programWith(ninth, converting);
     const programs = new Map([["a", before]]);
     const { nodes, whenReady } = await startNodes(sim, programs);
     const node = nodes.get("a");

@@ -9,7 +9,6 @@ import { Runtime } from "./runtimes.ts";
 
 const plain = z.object({ text: z.string() });
 const dated = plain.extend({ at: z.date() });
-/** Release 9 has no description of it. */
 const small = mini.object({ text: mini.string(), at: mini.date() });
 const methods = {
   plain: { input: plain, output: plain },

@@ -35,9 +35,8 @@ Deno.test("the previous release calls a large node, and is sent nothing that it 
     for (const node of [old, caller]) {
       const { name, httpStatuses, methods: [{ timeoutMs }] } = lastOn(node);
       assert.deepEqual([name, httpStatuses, timeoutMs], ["service299", { notFound: 404 }, 7000]);
+      assert.equal(Object.keys(lastOn(node).methods[0].input.properties).length, 20);
     }
-    assert.equal(lastOn(old).methods[0].input, undefined);
-    assert.equal(Object.keys(lastOn(caller).methods[0].input.properties).length, 20);
     const client = old.client(older.defineService("service299", parts));
     assert.deepEqual(await client.echo({ field1: "x" }), { field1: "x" });
     const logged = sim.logs.filter((it) => it.node === "old").map((it) => it.message);

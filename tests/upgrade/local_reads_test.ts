@@ -1,4 +1,4 @@
-// Reads go on through a rolling upgrade from format 7, whose raise turns local reads on.
+// Reads go on through a rolling upgrade of a cluster that was never finalized.
 import assert from "node:assert/strict";
 import * as current from "../../mod.ts";
 import { coordination } from "../../plugin.ts";
@@ -12,7 +12,7 @@ const hosts = [..."abc"];
 const seeds = hosts.map((it) => `${it}:7000`);
 const policy = { allow: [{ types: ["rhizomorph"], read: ["sessions"] }] };
 
-for (const readLeases of [undefined, true, false]) {
+for (const readLeases of [true, false]) {
   Deno.test(`no read fails or is stale during an upgrade, with readLeases: ${readLeases}`, async () => {
     await using release = await Runtime.of(previousRelease);
     const older = {
@@ -20,7 +20,6 @@ for (const readLeases of [undefined, true, false]) {
       ...await import(`file://${release.path}simulation.ts`),
     };
     const newer = { ...current, simulatedNode };
-    const log = readLeases === undefined ? {} : { readLeases };
     await simulate({ seed: 1, runs: 1, stopNodes: false }, async (sim) => {
       const code = { a: older, b: older, c: older, old: older, new: newer };
       const tables = {};
@@ -29,7 +28,12 @@ for (const readLeases of [undefined, true, false]) {
           const isHost = hosts.includes(name);
           const node = await code[name].simulatedNode({
             node: { type: isHost ? "sclerotia" : "rhizomorph" },
-            plugins: { "static": { seeds }, "raft": true, policy, "replication-log": log },
+            plugins: {
+              "static": { seeds },
+              "raft": true,
+              policy,
+              "replication-log": { readLeases },
+            },
           })(host, context);
           const tally = code[name].defineTable("tally", tallyParts);
           if (isHost) node.host(tally);
@@ -39,7 +43,7 @@ for (const readLeases of [undefined, true, false]) {
       const nodes = {};
       for (const name of Object.keys(code)) nodes[name] = await start(name);
       await sim.run(10_000);
-      const lowered = [{ ...formatRecord, value: encodeFormat(7) }];
+      const lowered = [{ ...formatRecord, value: encodeFormat(previousRelease - 1) }];
       await nodes.a.value.get(coordination).commit({ then: lowered });
       await sim.run(5000);
 

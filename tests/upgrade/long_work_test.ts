@@ -1,4 +1,4 @@
-// Full servers, restarts that wait, and trace headers beside the previous release, in the simulator.
+// Full servers, quiescing nodes and trace headers beside the previous release, in the simulator.
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { maintenance } from "../../core/mod.ts";
@@ -8,7 +8,7 @@ import { simulate, simulatedNode, type Simulation } from "../../simulation.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
-const options = { node: { supervised: true }, plugins: { static: { seeds: ["new:7000"] } } };
+const options = { plugins: { static: { seeds: ["new:7000"] } } };
 const oven = defineService("oven", {
   version: 1,
   methods: { bake: { input: z.int(), output: z.string(), timeout: "5m" } },
@@ -57,17 +57,6 @@ mixedTest("an older caller leaves a quiescing node alone", async (sim, current, 
   await current.get(maintenance).quiesce!("new", "turn", 30_000);
   const calls = Array.from({ length: 10 }, () => old.client(oven).bake(100));
   assert.deepEqual(await Promise.all(calls), Array(10).fill("old"));
-});
-
-mixedTest("an older node restarts without a wait", async (sim, current, old) => {
-  await sim.run(3000);
-  const sinceMs = sim.now;
-  const cancel = new AbortController();
-  const restart = current.cluster.rollingRestart({ only: ["old"], signal: cancel.signal });
-  await old.closed;
-  assert.ok(sim.now - sinceMs < 5000);
-  cancel.abort();
-  await assert.rejects(restart);
 });
 
 mixedTest("an older server passes over tracestate and baggage", async (sim, current, old) => {

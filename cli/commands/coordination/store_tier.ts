@@ -3,7 +3,7 @@ import { statedReason, type StoreTier } from "../../../core/mod.ts";
 import type { AdminClient } from "../../admin_client.ts";
 import { type Output, printableJson } from "../../output.ts";
 
-/** Returns `fallback` if the node has no such route: it lacks the tier, or runs release 9. */
+/** Returns `fallback` if the node has no such route, because it lacks the tier. */
 async function unlessMissing<T>(answer: Promise<T>, fallback: T): Promise<T> {
   try {
     return await answer;

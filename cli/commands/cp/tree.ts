@@ -124,8 +124,6 @@ class Walk {
   /** The small files that wait for their batch to fill. */
   #batch: ListedFile[] = [];
   #batchBytes = 0;
-  /** False once a batch was refused, as by a node of release 9. */
-  #mayBatch = true;
   #files = 0;
   #folders = 0;
   #bytes = 0;
@@ -227,7 +225,7 @@ class Walk {
   }
 
   async #add(file: ListedFile): Promise<void> {
-    if (!this.#mayBatch || file.size > batchLimits.fileBytes) {
+    if (file.size > batchLimits.fileBytes) {
       return await this.#start(() => this.#copy(file));
     }
     const isFull = this.#batch.length === batchLimits.files ||
@@ -263,8 +261,8 @@ class Walk {
     let results = new Map<string, CopyResult>();
     try {
       results = await this.#tree.copyBatch(this.#copying, files.map((it) => it.path));
-    } catch (error) {
-      if (!isTransient(error)) this.#mayBatch = false;
+    } catch {
+      // The files are then copied one by one, which retries and reports each of them.
     }
     for (const { path, size } of files) {
       const copied = results.get(path);

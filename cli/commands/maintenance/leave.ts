@@ -56,21 +56,6 @@ function waitOf({ options: { wait, force } }: CommandContext<typeof options>): n
   return parseDuration(wait ?? defaultWorkWait, "--wait");
 }
 
-/** The admin endpoint of release 9 refuses `wait`, and is then asked without it. */
-async function requestLeave(
-  client: AdminClient,
-  body: { readonly id: string; readonly force: boolean },
-  wait: number,
-) {
-  const route = "POST /api/v1/network/upkeep/leave";
-  try {
-    return await client.call(route, { body: { ...body, wait } });
-  } catch (error) {
-    if (codeOf(error) !== "invalid_argument") throw error;
-    return await client.call(route, { body });
-  }
-}
-
 function notLeft(message: string): MycnetError {
   const remedy = "Keep the node's disk. Try again later, or use --force to accept an outage.";
   return new MycnetError("unavailable", message, { remedy });
@@ -162,7 +147,8 @@ export const leave: Command = defineCommand({
         },
       );
     });
-    const { self, leaveProgress } = await requestLeave(client, { id, force }, wait)
+    const { self, leaveProgress } = await client
+      .call("POST /api/v1/network/upkeep/leave", { body: { id, force, wait } })
       .catch(explainRefusal);
     if (!out.json) out.note(`"${id}" is leaving. Waiting for it to stop.`);
     await awaitStop(context, id, leaveProgress, async () => {

@@ -8,7 +8,6 @@ import {
   type NodeReport,
   parseDuration,
   type RollingRestartProgress,
-  statedReason,
   textOf,
 } from "../../../core/mod.ts";
 import {
@@ -21,7 +20,6 @@ import { type Command, type CommandContext, defineCommand, exitCodes } from "../
 import { type Output, printable } from "../../output.ts";
 import { askRelease } from "../../releases.ts";
 import { isInNodeContainer } from "../../supervisor.ts";
-import { closingUpgrade } from "./closing_upgrade.ts";
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
 import { isOutdated, oldestFormat } from "../../../plugins/shared/node/cluster_format.ts";
 
@@ -56,10 +54,6 @@ const options = {
   force: {
     type: "boolean",
     description: "Also restart nodes that cannot be spared, to repair a broken cluster.",
-  },
-  "adds-authorize": {
-    type: "boolean",
-    description: "This deploy adds the `authorize` functions that published names lack.",
   },
 } as const;
 
@@ -104,11 +98,6 @@ async function raiseFormatForWorker(client: AdminClient): Promise<string | undef
   }
 }
 
-/** The admin endpoint of release 9 has no route to quiesce a node. */
-function ignoreMissingRoute(error: unknown): undefined {
-  if (statedReason(error) !== "no_route") throw error;
-}
-
 function warn(out: Output, message: string): void {
   if (out.json) out.value({ event: "warning", message });
   else out.note(printable(message));
@@ -146,8 +135,7 @@ async function adminChannel(
     restart: async (id, turn) =>
       void await client.call("POST /api/v1/network/upkeep/restart", { body: { id, turn } }),
     quiesce: (id, turn, ms) =>
-      client.call("POST /api/v1/network/upkeep/quiesce", { body: { id, turn, ms } })
-        .catch(ignoreMissingRoute),
+      client.call("POST /api/v1/network/upkeep/quiesce", { body: { id, turn, ms } }),
     hold: async (turn, ms) =>
       void await client.call("POST /api/v1/network/upkeep/hold", { body: { turn, ms } }),
     services: async () => (await client.call("GET /api/v1/services")).services,
@@ -220,13 +208,7 @@ async function run(context: Context): Promise<number> {
     onWarning: (message) => warn(out, message),
     onProgress: (progress) => printProgress(out, progress, releases.get(progress.id)),
   });
-  const plan = await restart.prepare(async (ids) => {
-    if (context.options["adds-authorize"]) return;
-    const refusal = await closingUpgrade(await AdminClient.open(context), ids);
-    if (refusal === undefined) return;
-    if (!context.options.force) throw refusal;
-    warn(out, `Going on by force, although ${refusal.message}.`);
-  });
+  const plan = await restart.prepare();
   warnOfOwnContainer(context, plan, restart.connectedNode);
   const { restarted, skipped } = await restart.run();
   const done = `Restarted: ${restarted.map(printable).join(", ")}`;

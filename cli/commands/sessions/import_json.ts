@@ -127,7 +127,6 @@ export async function* backupLines(
   lines: AsyncIterable<TextLine>,
   type: string,
   skipped: readonly string[],
-  marksStored: boolean,
 ): AsyncGenerator<TextLine> {
   const types = new Set<unknown>();
   const unused = new Set(skipped);
@@ -146,7 +145,6 @@ export async function* backupLines(
     return JSON.stringify({
       key,
       stateVersion,
-      stored: marksStored || undefined,
       state: recoded(state, "state"),
       timers: timers.length > 0 ? timers.map(timerOf) : undefined,
     });

@@ -95,7 +95,7 @@ export interface ImportInput {
   readonly file: string;
   readonly chunks: AsyncIterable<Uint8Array>;
   readonly options: SourceOptions;
-  readSchema(): Promise<{ stateVersion: number; schema: JsonSchema; hasTransforms?: boolean }>;
+  readSchema(): Promise<{ stateVersion: number; schema: JsonSchema }>;
 }
 
 /** The sessions of a file. */
@@ -167,8 +167,7 @@ export async function openSource(input: ImportInput): Promise<ImportSource> {
   if (/^[[\s]*\{\s*"kind"\s*:\s*"(header|session)"/.test(start) || options["source-type"]) {
     checkOptions(options, "`backup export`", ["source-type", "skip"]);
     const { "source-type": type = input.type, skip = [] } = options;
-    const { hasTransforms = false } = await input.readSchema();
-    return { lines: backupLines(lines, type, skip, hasTransforms), unit, unknownFields: "refuse" };
+    return { lines: backupLines(lines, type, skip), unit, unknownFields: "refuse" };
   }
   checkOptions(options, "an export; rows of CSV or JSON need --key", []);
   return { lines: exportLines(lines), unit, unknownFields: unit === "item" ? "refuse" : "report" };

@@ -229,7 +229,7 @@ async function deleteMany(context: Context, type: string, index?: string): Promi
   }
 }
 
-/** @param confirmed the `lastChange` of a count. A node of release 9 returns none. */
+/** @param confirmed the `lastChange` of a count. */
 async function deletePages(
   context: Context,
   id: string,

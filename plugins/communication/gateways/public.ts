@@ -15,11 +15,9 @@ import {
   healthSources,
   holders,
   live,
-  membership,
   metricFamilies,
   nodeControl,
   nodesRemoved,
-  peers,
   type Plugin,
   privatePaths,
   type PublicGateway,
@@ -33,8 +31,6 @@ import {
   type SocketHolder,
 } from "../../../core/mod.ts";
 import { usualDrainMs } from "../../../core/node/drain.ts";
-import { lastOpenRelease } from "../../shared/calls/closed_names.ts";
-import { releaseOfTags } from "../../shared/node/release.ts";
 import { tokenFiles } from "../../shared/http/token_files.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
 import { HttpCalls } from "./http/calls.ts";
@@ -56,8 +52,6 @@ const needs = {
   settings,
   control: nodeControl,
   unpublishedQueues: live(unpublishedQueues),
-  peers,
-  memberships: live(membership),
 };
 type GatewayScope = Scope<Config, typeof needs>;
 
@@ -200,14 +194,6 @@ function isListedIn(lists: Iterable<(name: string) => boolean>, name: string): b
   return [...lists].some((has) => has(name));
 }
 
-/** True while this node knows of a running one whose gateway would be open by default. */
-function isUpgrading({ needs: { peers, memberships } }: GatewayScope): boolean {
-  const linked = peers.links().map(({ peer }) => peers.get(peer.id)?.release);
-  const members = [...memberships].flatMap((it) => it.members());
-  const alive = members.filter((it) => it.state === "alive").map((it) => releaseOfTags(it.tags));
-  return [...linked, ...alive].includes(lastOpenRelease);
-}
-
 /** Returns a function that checks the names of a configuration, in place of the previous one's. */
 function nameChecker(
   scope: GatewayScope,
@@ -282,10 +268,7 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     const listener = scope.own(openListener(scope, answer, starting));
     const { address } = listener;
     scope.contribute(healthSources, () => listener.health());
-    scope.contribute(
-      healthSources,
-      () => closedHealth(services, access.config, () => isUpgrading(scope)),
-    );
+    scope.contribute(healthSources, () => closedHealth(services, access.config));
     mount.open(requests, starting);
     closeOnStop(scope, { listener, mount, requests, calls });
     const checkNames = nameChecker(scope, isUnpublishedQueue);

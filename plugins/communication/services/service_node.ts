@@ -220,7 +220,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       policy,
       self: self.id,
       memoryGuard: deps.memoryGuard,
-      clusterKeys: deps.keyClaims && { claims: deps.keyClaims, peers, self },
+      clusterKeys: deps.keyClaims && { claims: deps.keyClaims, self },
     });
     const directory = this.#directory = new Directory({
       host,
@@ -253,7 +253,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       ...this.#openCalls(),
       sessions: this.#sessions,
       server,
-      keyPins: new KeyPins(places, deps.keyClaims ?? [], peers),
+      keyPins: new KeyPins(places, deps.keyClaims ?? []),
       placeQueues: new PlaceQueues(deadlines),
       allowance,
       related: new RelatedCalls(),

@@ -85,7 +85,7 @@ export class Receiver {
       return isAllowed;
     };
     const name = `${this.#policyVersion}.${topicHash(request.topics.join())}`;
-    return { ...this.#table.changesSince(request, { name, topics, isShown }), reportsLate: true };
+    return this.#table.changesSince(request, { name, topics, isShown });
   }
 
   /** Delivers a batch. @throws if it is malformed, or was overtaken on another link. */

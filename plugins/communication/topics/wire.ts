@@ -38,8 +38,6 @@ export interface FiltersResponse {
   /** True if the changes replace all earlier filters. */
   readonly isSnapshot: boolean;
   readonly changes: readonly FilterChange[];
-  /** Always true. Without it, a publisher of release 9 reports a second gap after an outage. */
-  readonly reportsLate?: boolean | undefined;
 }
 
 /** The first part of the body of `values`. */
@@ -73,7 +71,6 @@ export const readFiltersResponse: (body: Uint8Array) => FiltersResponse = reader
   version: z.int(),
   isSnapshot: z.boolean(),
   changes: z.array(z.tuple([z.int(), filter.nullable()])).max(maxSubscriptions),
-  reportsLate: z.boolean().optional(),
 }));
 export const readHeader: (body: Uint8Array) => BatchHeader = reader(z.object({
   feed: id,

@@ -62,7 +62,7 @@ const plugin: Plugin<Queues> = definePlugin({
     const published = new PublishedQueues(needs.services, connection, clientOf, draining.signal);
     own(connection.tracing.follow(needs.tracers));
     contribute(watchedJobs, watchedJobsOf(connection));
-    contribute(outboxReceivers, jobReceiver(connection, checkRunnable, needs.logs));
+    contribute(outboxReceivers, jobReceiver(connection, checkRunnable));
     contribute(unpublishedQueues, (name: string) => published.isUnpublished(name));
     const server = await deferOnClient(
       scope,

@@ -105,7 +105,7 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
         throw new MycnetError("invalid_argument", "host: expected a definition from defineSession");
       }
       const type = new SessionType(definition, handlers, typeDependencies);
-      const hostRules = new HostRules(type, { log, engines, open });
+      const hostRules = new HostRules(type, { log, open });
       rulesByType.set(type, hostRules);
       const code = sessionCode(type, {
         hostRules,

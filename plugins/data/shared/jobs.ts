@@ -101,8 +101,6 @@ export interface JobBatch {
 export interface JobReceiver extends OutboxReceiver<JobBatch> {
   /** Validates a job, and gives it an id and the current trace. */
   prepare(definition: QueueDefinition, input: unknown, options?: JobOptions): NewJob;
-  /** Checks the job of a session's handler, which no host can refuse. @throws `not_finalized`. */
-  checkFormat(sender: string, job: NewJob): void;
   /** Has a batch added if the transaction commits. */
   stage(queue: string, batch: JobBatch, tx: TransactionBodyContext): Promise<unknown>;
 }
@@ -117,7 +115,6 @@ export function addJobInHandler(
   const outbox = outboxOf(context, "add");
   const receiver = jobReceiverOf(outbox.receivers);
   const job = receiver.prepare(definition, input, options);
-  receiver.checkFormat(outbox.sender, job);
   const batch: JobBatch = { settings: settingsOf(definition), jobs: [job] };
   outbox.send({ type: queuesTypeName, key: definition.name }, batch);
   return { id: job.id ?? job.randomId! };

@@ -54,8 +54,6 @@ export interface RunReceiver extends OutboxReceiver<RunBatch> {
     id: string,
     send: (destination: Destination, message: RunMessage) => Sent,
   ): RunSender<Sent>;
-  /** Checks the id that a session's handler uses, which no host can refuse. @throws `not_finalized`. */
-  checkFormat(sender: string, id: string): void;
   /** Has a message delivered if the transaction commits. */
   stage(destination: Destination, message: RunMessage, tx: TransactionBodyContext): Promise<void>;
 }
@@ -69,7 +67,6 @@ export function runInHandler(
   const outbox = outboxOf(context, "workflow");
   const receiver = runReceiverOf(outbox.receivers);
   return receiver.sender(definition, id, (destination, message) => {
-    receiver.checkFormat(outbox.sender, id);
     outbox.send(destination, { messages: [message] });
   });
 }

@@ -16,13 +16,11 @@ import {
 } from "../../../core/mod.ts";
 import {
   type ClaimRequest,
-  claimsRelease,
   type HeldKey,
   type KeyClaims,
   type WaitingCall,
 } from "../../shared/calls/key_claims.ts";
 import type { Outcome, Replay } from "../../shared/calls/keyed.ts";
-import { decodeFormat, formatRecord } from "../../shared/node/cluster_format.ts";
 import { claimsEnabled, claimTypeName } from "../../shared/shards/internal_types.ts";
 import { enableType } from "./markers.ts";
 import { maxResultBytes } from "./key_rows.ts";
@@ -61,7 +59,6 @@ export interface ClaimsDependencies {
 export class ClusterClaims implements KeyClaims {
   readonly #dependencies: ClaimsDependencies;
   readonly #log: RateLimitedLogger;
-  #isOn = false;
   #enabled: Promise<void> | undefined;
   #withdrawals = 0;
 
@@ -73,10 +70,6 @@ export class ClusterClaims implements KeyClaims {
   get isAvailable(): boolean {
     const [sessions] = this.#dependencies.sessions;
     return sessions !== undefined;
-  }
-
-  isOn(): true | Promise<boolean> {
-    return this.#isOn || withoutCallContext(() => this.#readFormat());
   }
 
   claim(request: ClaimRequest, call: WaitingCall): Promise<HeldKey | Replay> {
@@ -97,13 +90,6 @@ export class ClusterClaims implements KeyClaims {
     this.#enabled ??= enableType(this.#dependencies.engine(), claimsEnabled);
     this.#enabled.catch(() => this.#enabled = undefined);
     return this.#enabled;
-  }
-
-  async #readFormat(): Promise<boolean> {
-    const { engine, signal } = this.#dependencies;
-    const { entries: [entry] } = await engine().read(formatRecord.table, { signal });
-    this.#isOn ||= decodeFormat(entry?.value) >= claimsRelease;
-    return this.#isOn;
   }
 
   async #claim(request: ClaimRequest, call: WaitingCall): Promise<HeldKey | Replay> {

@@ -25,8 +25,8 @@ import { keyClient, type KeyRow, maxResultBytes } from "./key_rows.ts";
 
 const polls = { initial: 20, cap: 500, least: 0.5 };
 /**
- * Starts the entry of a row's `databases` that names a gateway's client. Release 9 has no field for
- * it, and ignores this entry because no participant has such a name.
+ * Starts the entry of a row's `databases` that names a gateway's client. No participant has such
+ * a name. It is part of the stored format.
  */
 const clientMark = "@client:";
 

@@ -188,9 +188,9 @@ export class BackupSearch {
       });
       for (const { node, offer } of offers) {
         try {
-          const acceptance = await offer as Acceptance | null;
+          const acceptance = await offer as Acceptance;
           const wasFleeting = this.isFleeting(node);
-          this.#hasStore.set(node, acceptance?.hasStore !== false);
+          this.#hasStore.set(node, acceptance.hasStore);
           if (use !== undefined && !wasFleeting && this.isFleeting(node)) {
             postponed.push(node);
             continue;

@@ -140,7 +140,7 @@ export function controlHandler(
   );
 }
 
-/** The response to an offer. Release 9 sends none. */
+/** The response to an offer. */
 export interface Acceptance {
   readonly hasStore: boolean;
 }

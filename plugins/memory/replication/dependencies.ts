@@ -17,8 +17,6 @@ export interface ReplicationDependencies {
   readonly ask: Ask;
   /** False if this node has no store, to which a stop could write a memory. */
   readonly hasStore?: boolean;
-  /** True if every holder's release lets a node without a store hold a region that is saved. */
-  isFinalized?(): Promise<boolean>;
   /** True if a backup must be in another datacenter. */
   needsRemoteBackup?(): boolean;
   /** True if an operator has removed the node from the cluster. */

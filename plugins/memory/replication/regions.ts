@@ -87,11 +87,6 @@ export class Regions {
   readonly #images = new Set<RegionImage>();
   readonly #snapshots: Snapshots;
   #isSealed = false;
-  /**
-   * The default of `saveOnStop`. A node of release 9 without a store refuses a region that is saved,
-   * so for a node without one it is false until the upgrade is finalized.
-   */
-  #savesByDefault: boolean;
 
   constructor(
     dependencies: ReplicationDependencies,
@@ -104,9 +99,8 @@ export class Regions {
     this.#config = config;
     this.#stopping = stopping;
     this.#snapshots = new Snapshots(dependencies.host, () => this.#freeMemory());
-    this.#savesByDefault = replicas.suspension.canSave;
     replicas.keep(kind, {
-      savesByDefault: () => this.#savesByDefault,
+      savesByDefault: true,
       prepare: (spec) => this.blank(spec),
       checkRoom: (spec) => this.#checkRoom(spec),
       isRequested: (name) => !this.#isSealed && this.#claims.get(name)?.isStandby === false,
@@ -257,7 +251,6 @@ export class Regions {
         const isDeparting = this.#replicas.departure !== undefined;
         const waits = !isDeparting && host.now() < untilMs;
         const rests = this.#isWithheld(spec.name) || isDeparting && wait === Infinity;
-        if (!this.#savesByDefault && !rests) await orAborted(this.#noteFormat(), over);
         if (held !== undefined) {
           await this.#adjust(spec, options, held, anySignal(signal, this.#stopping));
           continue;
@@ -307,12 +300,8 @@ export class Regions {
 
   #shouldSave(record: MemorySpec, { saveOnStop, resetsSaveOnStop }: OpenOptions): boolean {
     if (saveOnStop !== undefined) return saveOnStop;
-    if (resetsSaveOnStop && this.#savesByDefault) return true;
-    return record.saveOnStop ?? this.#savesByDefault;
-  }
-
-  async #noteFormat(): Promise<void> {
-    if (await this.#dependencies.isFinalized?.()) this.#savesByDefault = true;
+    if (resetsSaveOnStop) return true;
+    return record.saveOnStop ?? true;
   }
 
   /** A backup without room is replaced first, so that the region never depends on one copy. */

@@ -40,7 +40,7 @@ export interface MemoryKind {
   /** Creates a zeroed replica. Throws to decline it. See `Replication.keep`. */
   prepare(spec: MemorySpec, state?: Uint8Array): Replica | Promise<Replica>;
   /** The default of `saveOnStop` for a new memory. */
-  savesByDefault?(): boolean;
+  readonly savesByDefault?: boolean;
   /** Throws if a further replica would not fit. */
   checkRoom?(spec: MemorySpec): void;
   /** True if this node's program needs the memory here, even while the node departs. */
@@ -190,7 +190,7 @@ export class ReplicaManager implements AsyncDisposable {
     const found = await records.read(spec.name, signal);
     const epoch = found.latest + 1;
     const saveOnStop = spec.saveOnStop ?? found.record?.saveOnStop ??
-      this.#kinds.get(spec.kind)?.savesByDefault?.();
+      this.#kinds.get(spec.kind)?.savesByDefault;
     const record = { ...spec, saveOnStop, epoch, version: epoch, primary: replicaName(self, id) };
     const isFree = overwrites && found.record?.kind === spec.kind ||
       await this.#isVacant(spec.name, found);

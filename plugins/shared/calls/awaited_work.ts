@@ -5,13 +5,10 @@
  * any chain of calls and requests, and that code waited for such a later message, neither would end.
  *
  * The mark travels as a flag in the trace field, which every call and request has. Without a trace
- * the ids are zero, and a node of release 9 ignores the field.
+ * the ids are zero.
  */
 import type { TraceContext } from "@mycnet/protocols/frame";
 import { type ContextVariable, contextVariable } from "../../../core/mod.ts";
-
-/** The first release that sets the mark and passes it on. */
-export const firstMarkingRelease = 10;
 
 /** A bit that W3C Trace Context does not define. */
 const awaitedFlag = 0x80;

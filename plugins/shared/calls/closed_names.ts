@@ -12,9 +12,6 @@ export interface Publication {
   readonly requireAuthorize?: boolean | undefined;
 }
 
-/** The last release in which `requireAuthorize` is off by default. */
-export const lastOpenRelease = 9;
-
 /** How to open a closed name. */
 export const authorizeRemedy =
   "Pass `authorize` to node.serve or node.host: a rule, or `() => true` if every client may use " +
@@ -48,12 +45,6 @@ export function isClosed(publication: Publication, service: ServiceDescription):
     covers(publication.services, service.name, name) &&
     requiresAuthorize(publication, service, name)
   );
-}
-
-/** True if a gateway of {@linkcode lastOpenRelease} answers requests that a later one refuses. */
-export function isClosedByUpgrade(publication: Publication, service: ServiceDescription): boolean {
-  const { requireAuthorize = false } = publication;
-  return isClosed(publication, service) && !isClosed({ ...publication, requireAuthorize }, service);
 }
 
 /** Returns the refusal of a request for a closed name. A deploy may yet bring the function. */

@@ -2,9 +2,6 @@
 import { type Slot, slot } from "../../../core/mod.ts";
 import type { Outcome, Replay } from "./keyed.ts";
 
-/** The release whose servers claim keys, once the cluster is finalized to it. */
-export const claimsRelease = 10;
-
 /** A call that has a key. */
 export interface ClaimRequest {
   readonly service: string;
@@ -36,8 +33,6 @@ export interface WaitingCall {
 export interface KeyClaims {
   /** False if this node lacks a plugin that claims need. */
   readonly isAvailable: boolean;
-  /** True once the cluster's format has claims. Only that answer is cached. @throws `no_quorum`. */
-  isOn(): true | Promise<boolean>;
   /**
    * Takes a key, or returns what its first call has answered, after waiting for that.
    * @throws if the record cannot be reached. The key is then left as it was.

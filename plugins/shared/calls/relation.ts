@@ -1,7 +1,7 @@
 /**
  * Validates the affinity and fencing epoch of a call or message before it is sent, for any
  * destination. A frame's field has room for 64 bytes, so it gets the digest of a longer affinity,
- * which itself travels in the metadata. Release 9 sees only that digest.
+ * which itself travels in the metadata.
  */
 import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
@@ -15,7 +15,7 @@ import { checkWellFormed } from "../encoding/well_formed.ts";
 const maxAffinityLength = 256;
 const digestMark = "\u0001";
 
-/** The metadata key of a long affinity. Release 9 would refuse to pass on a reserved one. */
+/** The metadata key of a long affinity. */
 export const longAffinityKey = "mycnet.affinity";
 
 /** The fields of a frame that carry an affinity. Their metadata is an encoded map. */

@@ -43,8 +43,6 @@ export interface DirectoryRecord extends ServiceRecord {
 
 /** The kind of the spores in which a record continues. Their subjects are `<node>/<index>`. */
 export const partKind = "servicepart";
-/** The first release that knows {@linkcode partKind}. */
-export const partsRelease = 10;
 /** The most parts of one record. */
 export const maxRecordParts = 128;
 /** The most services in a record's first spore. */

@@ -39,7 +39,7 @@ export type TimeSpan = readonly [first: number, last: number];
 /** A job's record as it is stored. */
 export interface StoredCronRecord extends CronRecord {
   readonly runs: readonly StoredRun[];
-  /** The scheduled times that have had their run, in order. Release 9 drops them when it writes. */
+  /** The scheduled times that have had their run, in order. Absent if release 9 wrote last. */
   readonly started?: readonly TimeSpan[] | undefined;
 }
 

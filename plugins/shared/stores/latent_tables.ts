@@ -28,9 +28,10 @@ import {
   type TableWrite,
   type Transaction,
 } from "../../../core/mod.ts";
-import { guardedNamesStore } from "./reserved_stores.ts";
 
 const kind = "store";
+/** A store that nodes may still hold from release 9. Nothing reads it, so backups leave it out. */
+const guardedNamesStore = "mycnet.authorize";
 /** The lifetime of a tombstone in ms, for ordinary and for bound values. */
 export const deletionMs = { lasting: 7 * 86_400_000, bound: 3 * 3_600_000 };
 /** Tombstones have their own quota, so that they take no room from values. */
@@ -61,7 +62,6 @@ export function lastingEntries(spores: Spores): Pick<TableEntry, "table" | "key"
   return [...spores.table.tier("latent").values()].flatMap(({ spore }) => {
     const [, name, key] = /^([^/]+)\/(.*)$/s.exec(spore.subject) ?? [];
     if (spore.kind !== kind || !name || spore.bound || spore.body.length === 0) return [];
-    // It describes the code that has run, and no restore may lift its requirements.
     if (name === guardedNamesStore) return [];
     const table = `${kind}/${name.replace(/%25|%2F/g, decodeURIComponent)}`;
     return [{ table, key, value: spore.body }];

@@ -390,7 +390,7 @@ clusterTest("--preserve keeps times, and new content under an old time is copied
   assert.deepEqual(contents(`${nodes.desk}/back`), { same: "x", version: "1.0.3" });
 });
 
-/** Records the `op` of each file request of a command, and refuses some as release 9 does. */
+/** Records the `op` of each file request of a command, and has the node refuse some. */
 function watchRequests(unknown: readonly string[] = []): Disposable & { ops: string[] } {
   const { fetch } = globalThis;
   const ops: string[] = [];
@@ -404,7 +404,7 @@ function watchRequests(unknown: readonly string[] = []): Disposable & { ops: str
   return { ops, [Symbol.dispose]: () => void (globalThis.fetch = fetch) };
 }
 
-clusterTest("small files share requests, unless the node does not know batches", async () => {
+clusterTest("small files share requests, unless the node refuses the batches", async () => {
   await using nodes = await FileNodes.start();
   for (let i = 0; i < 30; i++) plant(`${nodes.desk}/dir`, { [`${i % 2}/${i}`]: `${i}` });
   const opsOf = async (name: string, unknown: string[]) => {

@@ -103,27 +103,22 @@ clusterTest("a worker keeps its own writes when its certificate has expired", as
   assert.equal(heldBy(worker)!.origin, "job");
 });
 
-clusterTest("an adopted value of a worker sets no rules and lifts no requirement", async () => {
+clusterTest("an adopted value of a worker sets no rules", async () => {
   await using it = await site();
   const { hub, job, next } = it;
   const { sign } = (await job.start([hub])).get(spores);
-  const values = {
-    "mycnet.routing/cart": { format: 1, rules: [] },
-    "mycnet.authorize/cart": { format: 1, forgottenAt: Date.now() },
-  };
-  const written = Object.entries(values).map(([subject, value]) =>
-    sign("latent", { kind: "store", subject, body: encode(value) })
-  );
+  const subject = "mycnet.routing/cart";
+  const body = encode({ format: 1, rules: [] });
+  const written = sign("latent", { kind: "store", subject, body });
   await job.node!.stop();
   await hub.node!.stop();
-  // As if it had been killed before it could overwrite them.
+  // As if it had been killed before it could overwrite the value.
   const folder = { write: (name, bytes) => Deno.writeFile(`${hub.dir}/store/${name}`, bytes) };
   const files = new SporeFiles(folder, RecordCipher.of(createHost()));
-  await files.replace(written.map((spore) => [spore, Date.now()]));
+  await files.replace([[written, Date.now()]]);
   await trust(hub, next);
   await certify(hub, next);
   const node = await hub.start([], 0, { plugins });
   await node.get(spores).loaded;
-  const bodies = Object.keys(values).map((subject) => decode(heldBy(node, subject)!.body));
-  assert.deepEqual(bodies, [{ format: 1, rules: null }, { format: 1 }]);
+  assert.deepEqual(decode(heldBy(node, subject)!.body), { format: 1, rules: null });
 });

@@ -39,6 +39,8 @@ export class Items {
   readonly deployed = new Map();
   /** The definition that callers use. */
   definition;
+  /** The release that a node runs after its next start. */
+  simulatedNode = simulatedNode;
   migrate = (state) => state;
   /** How often the handler of `slowSet` has run. */
   slowRuns = 0;
@@ -60,7 +62,7 @@ export class Items {
     const plugins = { static: { seeds }, file: {}, raft, ...this.plugins };
     this.deployed.set(name, this.definition);
     return this.sim.node(name, async (host, context) => {
-      const node = await simulatedNode({ node: { type }, plugins })(host, context);
+      const node = await this.simulatedNode({ node: { type }, plugins })(host, context);
       const set = (fields, { state }) => void Object.assign(state, fields);
       if (!hosts) return node;
       node.host(this.deployed.get(name), {

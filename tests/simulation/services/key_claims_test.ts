@@ -9,8 +9,7 @@ import {
   type Node,
   serviceError,
 } from "../../../mod.ts";
-import { coordination, sessions } from "../../../plugin.ts";
-import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
+import { sessions } from "../../../plugin.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { asClient } from "../../../testing.ts";
 import { scenario } from "../harness.ts";
@@ -162,18 +161,6 @@ scenario("a confined node has its own keys, and claims only what it serves", onc
   const claims = defineSession("claims", { version: 1, state: z.null(), methods });
   const row = client.get(sessions).session({ ...claims, name: "mycnet.claims" }, "bank/pay/any");
   await assert.rejects(row.isClaimed(undefined, { timeout: "30s" }), { code: "permission_denied" });
-});
-
-scenario("before an upgrade is finalized, a key stays with its server", once, async (sim) => {
-  const { cluster, first, runs } = await start(sim);
-  const engine = cluster.node.get(coordination);
-  await engine.commit({ then: [{ ...formatRecord, value: encodeFormat(9) }] });
-  for (let round = 0; round < 6; round++) assert.equal(await first.pay("tea", keyed("a")), "tea 1");
-  assert.deepEqual((await engine.read("mycnet.claims")).entries, []);
-
-  await engine.commit({ then: [{ ...formatRecord, value: encodeFormat(10) }] });
-  for (let round = 0; round < 6; round++) assert.equal(await first.pay("tea", keyed("a")), "tea 1");
-  assert.equal(runs.length, 1);
 });
 
 scenario("a node that wakes from a long sleep does not send a key again", once, async (sim) => {

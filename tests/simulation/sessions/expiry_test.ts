@@ -1,15 +1,8 @@
 // Expiry under wrong clocks, with pending timers, and while a deploy changes the rule.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { coordination } from "../../../core/mod.ts";
 import { defineSession, defineTable, type Node } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
-import {
-  encodeFormat,
-  formatRecord,
-  oldestFormat,
-  upgrade,
-} from "../../../plugins/shared/node/cluster_format.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
@@ -259,24 +252,6 @@ scenario("a call right after a long outage revives no expired session", once, as
     return await table.update(key, { user: "bob" }).catch(() => undefined);
   }));
   assert.deepEqual(found.filter(Boolean), []);
-});
-
-scenario("old records get a new rule only once the upgrade is finalized", once, async (sim) => {
-  const cluster = await ProgramCluster.start(sim, "a", hosting({}));
-  const value = encodeFormat(oldestFormat);
-  await cluster.node("a").get(coordination).commit({ then: [{ ...formatRecord, value }] });
-  await insertAll(cluster.node("a"));
-  await cluster.deploy("a", hosting({ expireAfter: "1m" }));
-  const a = cluster.node("a");
-  await insertAll(a, "new ");
-  await sim.run(300_000);
-  assert.equal(await countOn(a), keys.length);
-
-  await a.get(upgrade).finalize();
-  await sim.run(55_000);
-  assert.equal(await countOn(a), keys.length);
-  await sim.run(30_000);
-  assert.equal(await countOn(a), 0);
 });
 
 scenario("restored records from before the rule expire too", once, async (sim) => {

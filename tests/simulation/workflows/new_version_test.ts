@@ -2,8 +2,6 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
-import { coordination } from "../../../plugin.ts";
-import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, once, sleep, test, workflowOf } from "./fixture.ts";
 
@@ -86,11 +84,4 @@ scenario("transactions do not wait for the move to a newer host", once, async (s
     assert.equal(await fresh.workflow(withNote, id).result({ timeout: "2m" }), id);
     assert.equal(await fresh.workflow(second, `${id}2`).result({ timeout: "2m" }), "second");
   }
-});
-
-test("nothing unparsed is stored while release 9 can return", async (t) => {
-  await t.node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(9) }] });
-  t.node.host(v1, body);
-  await t.sim.run(5000);
-  await assert.rejects(t.node.workflow(v2, "r").start({}), /does not host version 2/);
 });

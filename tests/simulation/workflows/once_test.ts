@@ -2,8 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
-import { backups, coordination } from "../../../plugin.ts";
-import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
+import { backups } from "../../../plugin.ts";
 import { flow, queueOf, test, workflowOf } from "./fixture.ts";
 
 const jobs = queueOf({ attempts: 1 });
@@ -115,14 +114,4 @@ test("jobs and runs with ids of 256 bytes outlast a restore and a crash", async 
     assert.equal(await it.node.queue(jobs).result(id, { timeout: "30s" }), 2);
     assert.equal(await it.node.workflow(flow, id).result({ timeout: "30s" }), 2);
   }
-});
-
-test("long ids wait for the upgrade to be finalized, and hold up no other job", async (it) => {
-  const { node } = it;
-  await node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(9) }] });
-  node.host(flow, () => 1);
-  const senders = await longIdSenders(node);
-  for (const send of senders) await assert.rejects(send(), /mycnet upgrade finalize/);
-  const together = await Promise.allSettled([senders[0](), node.queue(jobs).add(1)]);
-  assert.deepEqual(together.map(({ status }) => status), ["rejected", "fulfilled"]);
 });

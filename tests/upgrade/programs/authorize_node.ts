@@ -18,11 +18,6 @@ const room = defineSession("room", {
   methods,
 });
 
-function reportHealth(): void {
-  const report = node.health().reports["public-gateway"];
-  console.log(JSON.stringify({ event: report?.status, ...report }));
-}
-
 const node = await createNode({ config: Deno.args[0] });
 const members = new Set(["ada"]);
 let checks = 0;
@@ -38,7 +33,6 @@ if (node.self.type === "sclerotia") {
 } else {
   node.get(publicGateway).use(({ headers }) => ({ name: headers.get("x-user")! }));
   address = node.get(publicGateway).address;
-  Deno.unrefTimer(setInterval(reportHealth, 200));
 }
 console.log(JSON.stringify({ event: "started", address }));
 for await (const name of createInterface({ input: process.stdin })) members.delete(name);

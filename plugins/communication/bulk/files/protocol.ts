@@ -9,8 +9,7 @@
  *   `digest`.
  * - Writing a folder: `make`, each file, `finish`.
  * - Reading a folder: `list`, page by page, then each file.
- * - Many small files of a folder: `store` or `load`, which carry the contents themselves. A node of
- *   release 9 refuses both as unknown.
+ * - Many small files of a folder: `store` or `load`, which carry the contents themselves.
  *
  * Incoming data goes to a partial file next to the destination, named after the transfer. `commit`
  * verifies its SHA-256 and renames it. So the destination is always the old or the new file, and a
@@ -121,8 +120,6 @@ const questions = z.lazy(() =>
       op: z.literal("list"),
       path: folderPath,
       after: anyName.optional(),
-      /** Without it, a node of release 9 leaves some names out. */
-      takesAnyName: z.boolean().optional(),
     }),
     // Starts a download at `offset`.
     z.object({
@@ -170,8 +167,7 @@ const stat = z.object({
 const answers = {
   /** `inPlace` is the size of the existing file. It is sent only to nodes with read access. */
   have: z.object({ bytes, inPlace: bytes.optional() }),
-  /** It repeats `modifiedAt`, which a command of release 9 checks. */
-  commit: z.object({ modifiedAt: z.int().optional() }),
+  commit: z.object({}),
   discard: z.object({}),
   make: z.object({ made: z.boolean() }),
   finish: z.object({}),

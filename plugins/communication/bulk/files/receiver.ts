@@ -171,7 +171,7 @@ export class Receiver implements Disposable {
           throw new MycnetError("not_found", `no data was received for ${JSON.stringify(path)}`);
         }
         await updateAttributes(join(dir, name), { mode, modifiedAt });
-        return { modifiedAt };
+        return {};
       }
       const { hash } = await this.#hashOf(part);
       this.#hashes.delete(at);
@@ -192,7 +192,7 @@ export class Receiver implements Disposable {
       await Deno.rename(at, join(dir, name));
       this.sweeper.forget(at);
       await syncFolder(dir);
-      return { modifiedAt };
+      return {};
     } catch (error) {
       throw diskError(error, path);
     }

@@ -196,7 +196,7 @@ async function read(client: Client, { node, path, query, signal }: FileRequest):
       return await client.ask(node, { op: "stat", path }, signal);
     case "list": {
       const after = query.has("after") ? { after: query.get("after")! } : {};
-      return await client.ask(node, { op: "list", path, ...after, takesAnyName: true }, signal);
+      return await client.ask(node, { op: "list", path, ...after }, signal);
     }
     case "digest":
       return await client.ask(node, { op: "digest", path, version }, signal);

@@ -1,11 +1,6 @@
 /** Reports the published names that the gateway refuses for the lack of an `authorize` function. */
 import type { HealthReport, ServiceDescription, Services } from "../../../../core/mod.ts";
-import {
-  covers,
-  isClosed,
-  isClosedByUpgrade,
-  type Publication,
-} from "../../../shared/calls/closed_names.ts";
+import { covers, isClosed, type Publication } from "../../../shared/calls/closed_names.ts";
 
 const maxNamed = 10;
 
@@ -26,24 +21,13 @@ function withoutAuthorize(
     .map((it) => it.service);
 }
 
-/**
- * Names what is closed. The deploy that brings the functions must not be held up. But an upgrade
- * from release 9 stops here, while the other gateways still answer those requests.
- * @param isUpgrading returns true while a node of release 9 runs.
- */
-export function closedHealth(
-  services: Services,
-  publication: Publication,
-  isUpgrading: () => boolean,
-): HealthReport {
+/** Names what is closed. The deploy that brings the functions must not be held up. */
+export function closedHealth(services: Services, publication: Publication): HealthReport {
   const closed = withoutAuthorize(services, publication).filter((it) => isClosed(publication, it));
   if (closed.length === 0) return { status: "healthy" };
   const names = closed.slice(0, maxNamed).map((it) => `"${it.name}"`).join(", ");
   const others = closed.length > maxNamed ? ` and ${closed.length - maxNamed} more` : "";
   const reason = `the gateway refuses requests for ${names}${others}, because no server has an ` +
     "`authorize` function; deploy one, or `authorize: () => true` for what is public";
-  const stopsUpgrade = closed.some((it) => isClosedByUpgrade(publication, it)) && isUpgrading();
-  return stopsUpgrade
-    ? { status: "degraded", reason, blocksDeploy: true }
-    : { status: "degraded", reason, allowsDeploy: true };
+  return { status: "degraded", reason, allowsDeploy: true };
 }

@@ -44,7 +44,7 @@ import {
   type WaitingMessages,
 } from "../../../../core/mod.ts";
 import { checkFrame } from "../../../shared/node/actors.ts";
-import { firstMarkingRelease, isAwaitedWork } from "../../../shared/calls/awaited_work.ts";
+import { isAwaitedWork } from "../../../shared/calls/awaited_work.ts";
 import type { GuaranteedOptions } from "../../../shared/calls/guaranteed.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
 import { BroadcastRecipients } from "./broadcast_recipients.ts";
@@ -478,8 +478,9 @@ export class NodeDelivery implements Delivery, Disposable {
     return new Promise((resolve, reject) => {
       const peer = this.#peer(node);
       const channel = peer.durable(index, store);
-      const awaitsHandling = this.#awaitsHandling(node, options) &&
-        !this.#mayDeadlock(channel, options);
+      // The handler of an earlier message in the channel may await this sender.
+      const mayDeadlock = channel.size > 0 && options.isAwaited;
+      const awaitsHandling = this.#awaitsHandling(node, options) && !mayDeadlock;
       channel.append(message, (sequence, error) => {
         if (error !== undefined) {
           reject(error);
@@ -499,18 +500,6 @@ export class NodeDelivery implements Delivery, Disposable {
     if (broadcastTo === undefined) return true;
     // A broadcast is not promised to a node that may never return.
     return broadcastTo === "server" && !this.#recipients.ephemeral.isAwaited(node);
-  }
-
-  /**
-   * True if the handler of an earlier message in the channel may await the sender. A node of release
-   * 9 does not pass that on, so beside one, any sender may be awaited.
-   */
-  #mayDeadlock(channel: DurableChannel, { isAwaited }: GuaranteedOptions): boolean {
-    if (channel.size === 0) return false;
-    if (isAwaited) return true;
-    return this.#setup.peers.list().some(({ type, state, release = Infinity }) =>
-      release < firstMarkingRelease && type !== "hyphae" && state !== "left" && state !== "dead"
-    );
   }
 
   /** Drops the broadcasts to the clients and ephemeral nodes that are gone. */

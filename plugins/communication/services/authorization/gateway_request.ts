@@ -35,7 +35,7 @@ export class GatewayRequest {
   /** Serves a request without `authorize`, if its gateway allows that. */
   #proceedUnchecked(input: unknown): void {
     const { terms, method: { service } } = this.#call;
-    // A gateway of release 9 leaves it to the host to refuse a request for a table.
+    // A table has no handlers that could protect its records, whatever the gateway allows.
     if (terms?.isRequired || terms?.isRecheck || isTable(service)) this.#call.fail(lacksAuthorize);
     else this.#call.proceed(input);
   }

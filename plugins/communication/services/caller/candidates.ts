@@ -72,7 +72,7 @@ export class Candidates {
 
   /** Binds the call to a server that may have run it, if only that one knows. Returns true if so. */
   bindUnlessClaimed(server: NodeRef): boolean {
-    const isClaimed = this.#pin !== undefined && this.#deps.keyPins.isClaimed(this.#pin, server);
+    const isClaimed = this.#pin?.hasClaims === true;
     this.bound = isClaimed ? undefined : server;
     return !isClaimed;
   }

@@ -2,16 +2,11 @@
  * Sends the repeats of an idempotency key to a server that recognizes it.
  *
  * Any server does, if the first one has claimed the key in the cluster. One that has only remembered
- * it, as before an upgrade is finalized, must get the repeats itself, in the same incarnation.
+ * it, for the lack of a plugin, must get the repeats itself, in the same incarnation.
  */
 import type { NodeRef } from "@mycnet/protocols/frame";
-import type { Peers } from "../../../../core/mod.ts";
 import { keyDigest } from "../../../shared/calls/idempotency_key.ts";
-import {
-  availableClaims,
-  claimsRelease,
-  type KeyClaims,
-} from "../../../shared/calls/key_claims.ts";
+import { availableClaims, type KeyClaims } from "../../../shared/calls/key_claims.ts";
 import type { LruCache } from "../../../shared/collections/lru_cache.ts";
 
 /** What this node knows of its calls with one key. */
@@ -19,20 +14,18 @@ export interface PinnedNode {
   /** The node of the last call; undefined while no call can have run. */
   node: NodeRef | undefined;
   /** True if the cluster had claims when the key was first sent. */
-  hasClaims: boolean;
+  readonly hasClaims: boolean;
 }
 
 /** The keys that this node has sent to methods that are not idempotent. */
 export class KeyPins {
   readonly #pins: LruCache<PinnedNode>;
   readonly #claims: Iterable<KeyClaims>;
-  readonly #peers: Pick<Peers, "get">;
 
   /** @param pins by method and key. They survive reloads. */
-  constructor(pins: LruCache<PinnedNode>, claims: Iterable<KeyClaims>, peers: Pick<Peers, "get">) {
+  constructor(pins: LruCache<PinnedNode>, claims: Iterable<KeyClaims>) {
     this.#pins = pins;
     this.#claims = claims;
-    this.#peers = peers;
   }
 
   /** Returns the pin that the calls with a key share. */
@@ -41,17 +34,7 @@ export class KeyPins {
     return this.#pins.get(id, nowMs) ?? this.#pins.set(id, this.#newPin(), nowMs);
   }
 
-  /** True if a server has claimed a pin's key before it ran the handler. */
-  isClaimed(pin: PinnedNode, server: NodeRef): boolean {
-    const { release = claimsRelease } = this.#peers.get(server.id) ?? {};
-    return pin.hasClaims && release >= claimsRelease;
-  }
-
   #newPin(): PinnedNode {
-    const isOn = availableClaims(this.#claims)?.isOn();
-    const pin = { node: undefined, hasClaims: isOn === true };
-    // Without an answer the key stays with its first server, which is safe.
-    if (isOn instanceof Promise) isOn.then((it) => pin.hasClaims = it, () => {});
-    return pin;
+    return { node: undefined, hasClaims: availableClaims(this.#claims) !== undefined };
   }
 }

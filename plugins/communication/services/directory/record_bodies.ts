@@ -3,7 +3,6 @@
  *
  * A record that fits one spore is just that. A larger one continues in parts (record_parts.ts). Its
  * first spore then has a summary of the services, which a node uses until the parts have arrived.
- * Release 9 reads nothing else.
  */
 import { defined, encode } from "@mycnet/protocols/codec";
 import { sporeLimits } from "@mycnet/protocols/spore";
@@ -54,7 +53,7 @@ const withoutSchemas = cachedForm(({ errors: _errors, ...service }) => ({
     return rest;
   }),
 }));
-/** What routing needs. Release 9 falls back to this, so whatever it could list stays listed. */
+/** What routing needs. */
 const namesOnly = cachedForm(({ name, version, methods, session, workflow, authorizes }) => ({
   name,
   version,

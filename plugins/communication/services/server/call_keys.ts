@@ -2,8 +2,7 @@
  * Decides where the idempotency key of an incoming call is kept, and in which scope it holds.
  *
  * A key names one piece of work in the whole cluster, so the server claims it there. This node's
- * memory serves only where a repeat does no harm, cannot reach another server, or comes from a
- * cluster that may still go back to a release without claims.
+ * memory serves only where a repeat does no harm, or cannot reach another server.
  */
 import type { Principal } from "@mycnet/protocols/identity";
 import {
@@ -11,7 +10,6 @@ import {
   codeOf,
   type ErrorCode,
   excessOf,
-  type Peers,
   type Policy,
   textOf,
 } from "../../../../core/mod.ts";
@@ -24,7 +22,6 @@ import { keyDigest, namesNode } from "../../../shared/calls/idempotency_key.ts";
 import {
   availableClaims,
   type ClaimRequest,
-  claimsRelease,
   type KeyClaims,
 } from "../../../shared/calls/key_claims.ts";
 import {
@@ -44,7 +41,6 @@ const lastingCodes: readonly unknown[] = ["permission_denied", "state_lost"] sat
 /** The cluster's record of keys, with what decides whether a call uses it. */
 export interface ClusterKeys {
   readonly claims: Iterable<KeyClaims>;
-  readonly peers: Pick<Peers, "get">;
   readonly self: Principal;
 }
 
@@ -90,7 +86,7 @@ export class CallKeys {
     };
     if (!this.#needsClaim(method)) return inMemory;
     const claims = availableClaims(this.#cluster!.claims);
-    if (claims === undefined) return this.#isBoundHere(call) ? inMemory : refusedKey(subject);
+    if (claims === undefined) return namesNode(call.key) ? inMemory : refusedKey(subject);
     const scope = this.#scopeOf(caller, clientClaims !== undefined);
     return claimedKey(claims, inMemory, {
       service: method.service.name,
@@ -115,12 +111,6 @@ export class CallKeys {
     // Only this node calls a service that it may not offer to others.
     return this.#policy.refusal(this.#cluster.self, "serve", name) === undefined;
   }
-
-  /** True if a caller sends the repeats of a key to this node by itself. */
-  #isBoundHere({ key, caller }: KeyedCall): boolean {
-    const { release = claimsRelease } = this.#cluster!.peers.get(caller.id) ?? {};
-    return namesNode(key) || release < claimsRelease;
-  }
 }
 
 /** An undecodable input is refused before its key is taken, so any bytes will do for it. */
@@ -133,15 +123,14 @@ function canonicalInput(body: Uint8Array): Uint8Array {
   }
 }
 
-/** Returns a key that is claimed, once the cluster's format has claims. */
+/** Returns a key that is claimed in the cluster. */
 function claimedKey(claims: KeyClaims, inMemory: CallKey, request: ClaimRequest): CallKey {
   const failed = (error: unknown) => claimFailure(`${request.service}/${request.method}`, error);
-  // A key from before the upgrade was finalized is only in memory.
-  const isInMemory = async (): Promise<boolean> => await inMemory.isUsed() || !await claims.isOn();
+  // A key that was first used while this node lacked the plugins for claims is only in memory.
   return {
     async take(waiting) {
       try {
-        if (await isInMemory()) return await inMemory.take(waiting);
+        if (await inMemory.isUsed()) return await inMemory.take(waiting);
         return await claims.claim(request, waiting);
       } catch (error) {
         return failed(error);
@@ -149,7 +138,7 @@ function claimedKey(claims: KeyClaims, inMemory: CallKey, request: ClaimRequest)
     },
     async isUsed() {
       try {
-        return await (await isInMemory() ? inMemory.isUsed() : claims.isClaimed(request));
+        return await (await inMemory.isUsed() ? inMemory.isUsed() : claims.isClaimed(request));
       } catch (error) {
         const { code, message } = failed(error);
         throw new CallError(code, message, { mayHaveRun: false });

@@ -75,8 +75,8 @@ export class Places {
   }
 
   /**
-   * The answer to a call without a place. Its code is not `overloaded`, because a caller of release
-   * 9 gives up after two of those, while it retries `unavailable` until its timeout.
+   * The answer to a call without a place. Its code is `unavailable`, which a caller retries until
+   * its timeout.
    */
   refusal(route: string): Failure {
     const message = `this node is full: its concurrency for ${route} is ${this.#limit}`;

@@ -41,7 +41,6 @@ const tableCallerSchema = z.lazy(() =>
     digest: z.string().optional(),
     mask: maskSchema().optional(),
     parsed: z.array(z.unknown()).optional(),
-    isEdit: z.boolean().optional(),
     removed: z.array(z.string()).optional(),
     expected: z.string().optional(),
     defaults: z.record(z.string(), z.unknown()).optional(),

@@ -65,7 +65,6 @@ export class TableMethod {
     const { removed = [], expected, defaults } = edit;
     return {
       digest,
-      isEdit: true,
       removed,
       ...expected && { expected },
       ...defaults && { defaults },

@@ -9,7 +9,6 @@
 import { type AddedJob, CallError, type Deadline, onAbort, textOf } from "../../../../core/mod.ts";
 import { ChurnSet } from "../../../shared/collections/churn_set.ts";
 import { BatchSize, type NewJob, type QueueSettings } from "../../shared/jobs.ts";
-import { hasLongName } from "../../shared/long_ids.ts";
 import { RecentDurations } from "../../../shared/calls/recent_durations.ts";
 import type { Connection } from "../requests/connection.ts";
 import { queueFull, refusedPart } from "../requests/wire.ts";
@@ -71,10 +70,6 @@ export class Adder {
   #request: Request | undefined;
   /** True while `#sendAll` runs, also between its requests. */
   #isSending = false;
-  /**
-   * True while a waiting job has an id or key so long that the cluster's format must be checked.
-   */
-  #hasNewLongName = false;
   /** Why the latest request failed, if it did. */
   #problem: string | undefined;
 
@@ -99,7 +94,6 @@ export class Adder {
     });
     this.#waiting.add(add);
     this.#waitingBytes += add.bytes;
-    this.#hasNewLongName ||= jobs.some(hasLongName);
     if (!this.#isSending) this.#connection.finishBeforeStop(this.#sendAll());
     try {
       return await add.answer.promise;
@@ -123,25 +117,12 @@ export class Adder {
     this.#isSending = true;
     await null; // Lets the caller's loop add more.
     while (this.#waiting.size > 0) {
-      if (this.#hasNewLongName) await this.#checkLongNames();
       let batch: readonly Add[] = this.#takeBatch();
       while (batch.length > 0) batch = await this.#send(batch);
       // Lets the callers of this batch add their next jobs, so that those share the next request.
       await this.#connection.host.barrier();
     }
     this.#isSending = false;
-  }
-
-  /** Fails the adds with a long id or key if the cluster cannot store them. The others go on. */
-  async #checkLongNames(): Promise<void> {
-    try {
-      await this.#connection.requireLongNames();
-    } catch (error) {
-      for (const add of this.#waiting) {
-        if (add.jobs.some(hasLongName)) this.#giveUp(add, () => error);
-      }
-    }
-    this.#hasNewLongName = false;
   }
 
   #failWaiting(): void {

@@ -10,15 +10,10 @@ import { BatchSize, type JobReceiver, newJob } from "../../shared/jobs.ts";
 import type { CheckRunnable } from "./client.ts";
 import type { Connection } from "../requests/connection.ts";
 import { queuesType } from "../requests/wire.ts";
-import { currentRequestId, type ReplicationLog } from "../../../../core/mod.ts";
-import { hasLongName, longNameError, storesLongIds } from "../../shared/long_ids.ts";
+import { currentRequestId } from "../../../../core/mod.ts";
 
 /** Returns the receiver of all queues. */
-export function jobReceiver(
-  connection: Connection,
-  checkRunnable: CheckRunnable,
-  logs: Iterable<ReplicationLog>,
-): JobReceiver {
+export function jobReceiver(connection: Connection, checkRunnable: CheckRunnable): JobReceiver {
   return {
     type: queuesTypeName,
     newLimit() {
@@ -35,11 +30,7 @@ export function jobReceiver(
       const job = newJob(definition, input, options, connection.trace, currentRequestId());
       return job.id === undefined ? { ...job, randomId: connection.host.id() } : job;
     },
-    checkFormat(sender, job) {
-      if (hasLongName(job) && !storesLongIds(logs, sender)) throw longNameError();
-    },
     async stage(queue, batch, tx) {
-      if (batch.jobs.some(hasLongName)) await connection.requireLongNames();
       await connection.enable();
       return await tx.session(queuesType(), `${queue}/staged/${tx.id}`).stage(batch);
     },

@@ -23,8 +23,6 @@ import {
   textOf,
   withoutCallContext,
 } from "../../../../core/mod.ts";
-import { decodeFormat, formatRecord } from "../../../shared/node/cluster_format.ts";
-import { longIdFormat, longNameError } from "../../shared/long_ids.ts";
 import { formatTraceparent, Tracing } from "../../../shared/calls/tracing.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import { queuesEnabled } from "../../../shared/shards/internal_types.ts";
@@ -56,8 +54,6 @@ export class Connection implements Disposable {
   #isDraining = false;
   /** True once the full nodes are known to host the queues. */
   #isEnabled = false;
-  /** True once the cluster's format is known to store long ids and keys. */
-  #allowsLongNames = false;
   /** The attempt to store the marker that is in flight. Concurrent requests share it. */
   #enabling: Promise<void> | undefined;
   #engineClient: EngineClient<Requests> | undefined;
@@ -106,16 +102,6 @@ export class Connection implements Disposable {
   /** Returns the notices of a job's changes. Call it after a request, which starts the shards. */
   changes(queue: string, id: string, signal: AbortSignal): AsyncIterable<unknown> {
     return withoutCallContext(() => this.#client.changes(queue, { id }, signal));
-  }
-
-  /** @throws `not_finalized` unless the cluster stores long ids and keys; `no_quorum`. */
-  async requireLongNames(): Promise<void> {
-    if (this.#allowsLongNames) return;
-    const [engine] = this.#providers.engines;
-    const read = () => engine?.read(formatRecord.table, { signal: this.signal });
-    const record = (await withoutCallContext(read))?.entries[0];
-    this.#allowsLongNames = decodeFormat(record?.value) >= longIdFormat;
-    if (!this.#allowsLongNames) throw longNameError();
   }
 
   /** Returns all queues, without starting their shards if there are none. */

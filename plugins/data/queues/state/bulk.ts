@@ -36,7 +36,7 @@ export interface BulkPage {
   readonly matched: number;
   readonly changed: number;
   readonly next?: string | undefined;
-  /** See `BulkCounts.start`. Release 9 gives none. */
+  /** See `BulkCounts.start`. */
   readonly start?: string | undefined;
 }
 

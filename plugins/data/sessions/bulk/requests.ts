@@ -18,8 +18,8 @@ export interface SessionWrite {
   /** The version of `state`. Default: the host's. */
   readonly stateVersion?: number | undefined;
   /**
-   * True if `state` has been parsed before, and so is no input of the schema. An export from
-   * release 9 marks its states so if the schema has transforms.
+   * True if `state` has been parsed before, and so is no input of the schema. A file that
+   * release 9 has exported marks its states so if the schema had transforms.
    */
   readonly isStored?: boolean | undefined;
   /** The new timers. Default: the session keeps its timers. */
@@ -69,8 +69,8 @@ export interface WriteBatch extends BulkOperation {
 export interface BulkRequests {
   /** Changes sessions without a handler. */
   writeSessions(input: WriteBatch): WriteResult[];
-  /** Returns the state's JSON Schema as text. Only a host of release 9 sets `hasTransforms`. */
-  stateSchema(input: null): { stateVersion: number; schema: string; hasTransforms?: boolean };
+  /** Returns the state's JSON Schema as text. */
+  stateSchema(input: null): { stateVersion: number; schema: string };
 }
 
 /** Lets `deleteMany` with `eraseHistory` find the deleted sessions that a history still holds. */

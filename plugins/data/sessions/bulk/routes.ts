@@ -137,7 +137,7 @@ export function sessionBulkRoutes({ host, open }: BulkDependencies, findFilter?:
  */
 async function oldestSchema(
   shards: BulkShards,
-): Promise<{ stateVersion: number; schema: JsonSchema; hasTransforms?: boolean | undefined }> {
+): Promise<{ stateVersion: number; schema: JsonSchema }> {
   // `Infinity` makes the first answer replace this placeholder.
   let oldest: ReturnType<BulkRequests["stateSchema"]> = { stateVersion: Infinity, schema: "{}" };
   await forEachConcurrently(shards.all, concurrentShards, async (shard) => {
@@ -153,11 +153,8 @@ async function exportSome(
 ): Promise<{ lines: object[]; next?: string | undefined }> {
   const lines: object[] = [];
   let bytes = 0;
-  // The mark tells an import that the values have been through the schema's transforms already.
-  const { hasTransforms } = await shards.ask(0, "stateSchema", null);
-  const mark = hasTransforms ? { stored: true } : undefined;
   for await (const { sessions, next } of selectedPages(shards, { prefix }, "stored", after)) {
-    for (const line of await linesOf(shards, sessions)) lines.push({ ...line, ...mark });
+    for (const line of await linesOf(shards, sessions)) lines.push(line);
     for (const [_key, size] of sessions) bytes += size;
     if (lines.length >= exportLines || bytes >= exportBytes) return { lines, next };
   }

@@ -18,20 +18,16 @@
  */
 import {
   codeOf,
-  type Coordination,
   type HealthReport,
   type Host,
   MycnetError,
   type ReplicationLog,
 } from "../../../../core/mod.ts";
-import { decodeFormat, formatRecord } from "../../../shared/node/cluster_format.ts";
 import type { SurveyedLog } from "../../../shared/shards/copy_survey.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { type ExpiryRule, isSameRule, longerRule, noExpiry } from "../handlers/lifetime.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 
-/** The cluster format from which shards record their rule. Finalizing the upgrade turns it on. */
-const recordedRulesFormat = 10;
 /** For how long the shards of one node share an answer, in ms. */
 const freshMs = 1000;
 /** How often a shard checks whether all hosts declare the same rule as its primary, in ms. */
@@ -52,11 +48,10 @@ const absentCodes: readonly unknown[] = ["unavailable", "permission_denied"];
 /** The dependencies of {@linkcode HostRules}. */
 export interface HostRulesDependencies {
   readonly log: ReplicationLog;
-  readonly engines: Iterable<Coordination>;
   readonly open: OpenShards;
 }
 
-/** What the hosts of a finalized cluster declare. */
+/** What the hosts declare. */
 export interface DeclaredRules {
   /** The longest rule of those that have answered. */
   readonly longest: ExpiryRule;
@@ -75,7 +70,7 @@ export class HostRules {
   readonly #type: SessionType;
   readonly #host: Host;
   readonly #dependencies: HostRulesDependencies;
-  #answer: Promise<DeclaredRules | undefined> | undefined;
+  #answer: Promise<DeclaredRules> | undefined;
   /** Infinite while the hosts are being asked. */
   #staleAtMs = 0;
   /**
@@ -94,8 +89,8 @@ export class HostRules {
     this.#dependencies = dependencies;
   }
 
-  /** Returns undefined until the upgrade is finalized. @throws `no_quorum`; `unavailable`. */
-  read(): Promise<DeclaredRules | undefined> {
+  /** @throws `no_quorum`; `unavailable`. */
+  read(): Promise<DeclaredRules> {
     if (this.#answer === undefined || this.#host.now() >= this.#staleAtMs) {
       this.#staleAtMs = Infinity;
       this.#answer = this.#surveyHosts().finally(() =>
@@ -117,13 +112,9 @@ export class HostRules {
     return { status: "degraded", reason, allowsDeploy: true };
   }
 
-  async #surveyHosts(): Promise<DeclaredRules | undefined> {
-    const { log, engines: [engine], open } = this.#dependencies;
+  async #surveyHosts(): Promise<DeclaredRules> {
+    const { log, open } = this.#dependencies;
     const { name, rule } = this.#type;
-    if (engine === undefined) throw new MycnetError("unavailable", "no coordination plugin runs");
-    const { entries: [format] } = await engine.read(formatRecord.table);
-    if (decodeFormat(format?.value) < recordedRulesFormat) return undefined;
-
     const shards = await open(name);
     const status = (await log.status()).find((it) => it.name === name);
     if (status === undefined) throw new MycnetError("unavailable", `"${name}" has no shards yet`);

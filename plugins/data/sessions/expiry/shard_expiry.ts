@@ -10,9 +10,6 @@
  * session that has been idle for a week gets one more day. But one with only an hour left under the
  * `earlier` rule still ends in that hour.
  *
- * Until the upgrade is finalized nothing is recorded, and a primary follows its own code for the
- * sessions that were used under a rule.
- *
  * So there are three rules: `type.rule` is this host's code, `#recorded` is the shard's row, and
  * `lifetime` is in force, as the longer of the two. A rule's `from` says whether a life counts from
  * a session's creation or its last call, and a record's `usedAt` is that time.
@@ -59,8 +56,6 @@ export class ShardExpiry implements TermPart {
   readonly #hosts: HostRules;
   readonly #task: BackgroundTask;
   #recorded: RecordedRule | undefined;
-  /** True if the upgrade is not finalized, so no rule may be recorded. */
-  #isUpgradePending = false;
 
   constructor(primary: PrimaryBase<SessionType>, hosts: HostRules) {
     const { type, term } = primary;
@@ -75,8 +70,7 @@ export class ShardExpiry implements TermPart {
   /** True once the shard's rule is settled and this host's clock has been compared with others. */
   get mayDelete(): boolean {
     const { type, term } = this.#primary;
-    const hasRule = this.#recorded !== undefined || this.#isUpgradePending;
-    return hasRule && term.isActive && type.isTimeKnown();
+    return this.#recorded !== undefined && term.isActive && type.isTimeKnown();
   }
 
   resume(): void {
@@ -171,8 +165,7 @@ export class ShardExpiry implements TermPart {
     // A rule is dated, so it needs a clock that agrees with others. Asking starts that comparison.
     const wasTimeKnown = type.isTimeKnown();
     const declared = await this.#hosts.read();
-    this.#isUpgradePending = declared === undefined;
-    if (declared === undefined || !term.isActive) return;
+    if (!term.isActive) return;
     if (wasTimeKnown || type.isTimeKnown()) this.#recordDeclared(declared);
     else this.#task.wake(retryMs);
   }

@@ -240,7 +240,6 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
     this.#writableEffects(operation);
     const { receivers } = this.#owner;
     return {
-      sender: this.service,
       receivers,
       send: (destination, message) => {
         const effects = this.#writableEffects(operation);

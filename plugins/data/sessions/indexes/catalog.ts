@@ -42,10 +42,6 @@ import { covers, type IndexSpec, labelOf, levelIn, mergeSpecs, type StateLevel }
 /** Leaves room for a second definition of each index during a deploy. */
 export const maxIndexes = 2 * indexLimits.indexes;
 
-/** The first format of a cluster in which an index may have `hasUnordered`. */
-export const unorderedFormat = 10;
-/** The version of a catalog without such an index. */
-const versionWithoutUnordered = 2;
 /** No shard has this lineage, so storing it makes a catalog void. */
 const voidLineage = undefined;
 const { after: recordsStart } = recordRows;
@@ -63,8 +59,8 @@ export interface ShardIndex extends RowSpace {
   /** The level that a finished backfill was for. Once it is set, every session has its entries. */
   readonly filled: StateLevel | undefined;
   /**
-   * Set if the sessions that lack the ordered field get entries too. Release 9 would leave those
-   * behind, so it is set only in a finalized cluster. A backfill then adds them to a filled index.
+   * Set if the sessions that lack the ordered field get entries too. An index that was stored
+   * before format 10 lacks them, and a backfill adds them.
    */
   readonly hasUnordered?: true;
   /** True once a drop has begun. The index is then neither maintained nor enforced. */
@@ -100,8 +96,6 @@ export function entriesIn(index: ShardIndex, state: unknown, stateVersion: numbe
 export interface CatalogDependencies {
   /** Returns the secret for a new index. */
   secret(): string;
-  /** Returns the cluster's format. */
-  format(): number;
 }
 
 /** What resharding keeps of an index. */
@@ -277,7 +271,7 @@ export class Catalog {
       id: this.#type.host.randomBytes(idLength).toBase64({ alphabet: "base64url" })
         .slice(0, idLength),
       secret: this.#dependencies.secret(),
-      ...this.#wantsUnordered(spec) && { hasUnordered: true },
+      ...findsUnordered(spec) && { hasUnordered: true },
       ...isPartitioned && { isPartitioned: true },
       position: isEmpty ? undefined : recordsStart,
       sessionsRead: 0,
@@ -292,16 +286,12 @@ export class Catalog {
     };
   }
 
-  #wantsUnordered(spec: IndexSpec): boolean {
-    return findsUnordered(spec) && this.#dependencies.format() >= unorderedFormat;
-  }
-
   /**
    * Returns an older index with a backfill of the sessions that lack its ordered field, if it needs
    * one.
    */
   #withUnorderedBackfill(index: ShardIndex): ShardIndex {
-    if (index.hasUnordered || index.isDropping || !this.#wantsUnordered(index.spec)) return index;
+    if (index.hasUnordered || index.isDropping || !findsUnordered(index.spec)) return index;
     return { ...index, hasUnordered: true, position: recordsStart, sessionsRead: 0 };
   }
 
@@ -317,11 +307,7 @@ export class Catalog {
     lineage: number | undefined,
     rows: readonly Row[] = [],
   ): void {
-    // The older version is kept while it suffices, so that release 9 can read the row.
-    const version = indexes.some((it) => it.hasUnordered)
-      ? formatVersions["session indexes"]
-      : versionWithoutUnordered;
-    const stored = { version, lineage, indexes };
+    const stored = { version: formatVersions["session indexes"], lineage, indexes };
     const value = encode({ ...stored, indexes: indexes.map(toStoredIndex) });
     this.#primaryTerm.write([...rows, writeOf(catalogRow, value)]);
     this.#hasUnsavedConversion = false;

@@ -40,7 +40,7 @@ export interface EntriesInput extends StateLevel {
   /** If set, it replaces `term`. A session that has several of them is found once. */
   readonly terms?: readonly string[] | undefined;
   readonly range: RangeTuple;
-  /** The digest of a program's state schema. Operators and release 9 send none. */
+  /** The digest of a program's state schema. Operators send none. */
   readonly schema?: string | undefined;
   /** Set if only the sessions of one partition are wanted. */
   readonly partition?: string | undefined;

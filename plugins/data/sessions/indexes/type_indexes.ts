@@ -8,7 +8,6 @@ import type { SessionType } from "../handlers/session_type.ts";
 import type { SessionPrimary } from "../primary/session_runner.ts";
 import type { HostedFeature, TypeContext } from "../../shards/primary/feature.ts";
 import type { HostFacts } from "../../shards/requests/requests.ts";
-import { unorderedFormat } from "./catalog.ts";
 import { coordinate } from "./coordinator.ts";
 import { type IndexDependencies, type IndexedPrimary, PrimaryIndexes } from "./primary_indexes.ts";
 import { needsProjection } from "./projections.ts";
@@ -30,14 +29,9 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
   readonly declared: readonly IndexSpec[];
   readonly isEncrypted: boolean;
   readonly type: SessionType;
-  /** Returns the cluster's format, which rises when an upgrade is finalized. */
-  readonly format: () => number;
   readonly #isPlaced: () => boolean;
-  readonly #primaries: () => IndexedPrimary[];
   readonly #stopped = new AbortController();
   #secret: string | undefined;
-  /** True once the cluster's upgrade is known to be finalized. */
-  #isFinalized = false;
   /** True once the type is known to have shards. */
   #hasShards = false;
   /** True once the shards know that this host can convert states. */
@@ -51,9 +45,7 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
     this.type = type;
     this.open = open;
     this.isEncrypted = context.isEncrypted;
-    this.format = context.format;
     this.#isPlaced = context.isPlaced;
-    this.#primaries = context.primaries;
     this.declared = specsOf(type.definition);
     this.watchers = new Watchers(type.host);
   }
@@ -72,15 +64,8 @@ export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrim
     return { ...primary, indexes: primary.term.add(new PrimaryIndexes(primary, this)) };
   }
 
-  /**
-   * Spreads the declared indexes once the type has shards. A finalized upgrade extends older
-   * indexes.
-   */
+  /** Spreads the declared indexes once the type has shards. */
   review(): void {
-    if (!this.#isFinalized && this.format() >= unorderedFormat) {
-      this.#isFinalized = true;
-      for (const { indexes } of this.#primaries()) indexes.resume();
-    }
     if (this.#hasShards || !this.#isPlaced()) return;
     this.#hasShards = true;
     if (this.declared.length > 0) this.coordinate();

@@ -9,7 +9,6 @@
  * yielded. Those from "e" to "m" stay unread, since shard 0 may still have keys between them.
  */
 import {
-  codeOf,
   forEachConcurrently,
   isTable,
   type SessionDefinition,
@@ -127,11 +126,7 @@ async function readPages(
   const pages = new Map<number, Page>();
   const inputFor = (own: readonly number[]) => ({ queries: own.map((it) => queries.get(it)!) });
   const answers = asked.length < 2 ? [] : await (shards as TypeShards & HostAsker<ListingRequests>)
-    .readHosts(asked.slice(0, concurrentShards), "listShards", inputFor)
-    .catch((error) => {
-      if (codeOf(error) === "invalid_argument") return []; // A host has release 9.
-      throw error;
-    });
+    .readHosts(asked.slice(0, concurrentShards), "listShards", inputFor);
   for (const { shards: own, result } of answers) {
     for (const [at, page] of result.entries()) pages.set(own[at], page);
   }

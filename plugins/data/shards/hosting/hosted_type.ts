@@ -41,7 +41,6 @@ import {
 } from "../../../../core/mod.ts";
 import {
   defaultShards,
-  formatOf,
   layoutId,
   layoutsOf,
   type ReshardableLog,
@@ -181,7 +180,6 @@ export class HostedType implements StoredType, AsyncDisposable {
       type: this.type,
       isEncrypted: !this.isInMemory && databases.sealer !== undefined,
       isPlaced: () => this.#routes.shards !== undefined,
-      format: () => formatOf(this.#routes),
       copies: () => this.#generations.all.map((it) => it.copy),
       primaries: () => this.#primaries.map((it) => it.featureParts.get(feature)),
     });

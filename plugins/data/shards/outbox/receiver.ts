@@ -50,8 +50,6 @@ export const outboxReceivers: Slot<OutboxReceiver> = slot("mycnet.outbox_receive
 
 /** The outbox as a running handler sees it. */
 export interface OutboxWriter {
-  /** The name of the handler's type. */
-  readonly sender: string;
   readonly receivers: Iterable<OutboxReceiver>;
   /** Stores a message if the handler commits. @throws `too_large`, `plugin_missing`. */
   send(destination: Destination, message: object): void;

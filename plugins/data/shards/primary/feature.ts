@@ -85,8 +85,6 @@ export interface TypeContext<Part> {
   readonly isEncrypted: boolean;
   /** True once this node knows the type's shards. */
   isPlaced(): boolean;
-  /** Returns the cluster's format. Before it is known, that is the previous release's. */
-  format(): number;
   /** Returns this node's copies, of primaries and backups. */
   copies(): ShardCopy[];
   /** Returns what `lead` has returned, for each shard of which this node is the primary. */
@@ -100,7 +98,7 @@ export interface HostedFeature<Part> extends Partial<Disposable> {
    * write hooks and parts to `primary.term`, and returns what the handlers of its requests get.
    */
   lead(primary: Primary): Part;
-  /** Called once the type is hosted, and whenever its placement or the cluster's format changes. */
+  /** Called once the type is hosted, and whenever its placement changes. */
   review?(): void;
   /** What it adds to the answer to `inspect`. */
   readonly facts?: Partial<HostFacts>;

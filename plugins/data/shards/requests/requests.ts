@@ -64,7 +64,7 @@ export interface Page {
   readonly next?: string | undefined;
 }
 
-/** The request by which a listing asks a host for several shards. Release 9 does not know it. */
+/** The request by which a listing asks a host for several shards. */
 export interface ListingRequests {
   /**
    * Takes a query for each named shard. If the answer grows too large, the later pages are left

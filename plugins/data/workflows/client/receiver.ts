@@ -78,7 +78,6 @@ export function runReceiver(
         },
       };
     },
-    checkFormat: (sender, id) => connection.checkFormat(sender, id),
     async stage({ type }, message, tx) {
       const shards = await connection.shardsOf(type);
       const staged = stagedKeyOf(shardOfKey(message.id, shards), shards, tx.id);

@@ -48,11 +48,10 @@ export interface Call extends RunRef {
 
 /**
  * True if a start or signal must be stored unparsed, because its version is newer than all hosted
- * ones. That needs a finalized upgrade: release 9 would pass the value to the body unparsed.
+ * ones.
  */
 export function mustStoreUnparsed({ runs: { workflow } }: RunRef, version: number): boolean {
-  const isNewer = workflow.versions.keys().every((it) => it < version);
-  return isNewer && workflow.parts.connection.storesUnparsed(workflow.name);
+  return workflow.versions.keys().every((it) => it < version);
 }
 
 /**

@@ -88,7 +88,6 @@ export class Deliveries {
     const earlier = context.state?.messages ?? [];
     const run = runs.find(id);
     if (run === undefined && start !== undefined) {
-      runs.workflow.parts.connection.checkFormat(runs.workflow.name, id);
       checkInput(ref, start);
     } else if (run === undefined) {
       const isStartedInTransaction = earlier.some((it) => it.id === id && it.start);
@@ -261,10 +260,9 @@ function checkInput(ref: RunRef, start: Start): void {
  */
 function checkSignal(ref: RunRef, run: RunRecord, { name, value }: Signal): void {
   if (mustStoreUnparsed(ref, run.version)) return;
-  const { shard, workflow } = ref.runs;
   const isKnown = Object.hasOwn(definitionOf(ref, run.version).workflow.signals ?? {}, name);
-  if (!isKnown && workflow.parts.connection.storesUnparsed(workflow.name)) {
-    const isMoving = shard.requestNewerHost();
+  if (!isKnown) {
+    const isMoving = ref.runs.shard.requestNewerHost();
     if (isMoving) return;
   }
   const schema = signalSchema(definitionWithSignal(ref, run.version, "signals", name), name);

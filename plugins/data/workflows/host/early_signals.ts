@@ -20,11 +20,6 @@ export function keepEarlySignal(
   signal: StoredValue & { readonly name: string; readonly at: number },
 ): void {
   const { store, workflow: { name: workflow, parts } } = runs;
-  // Release 9 would neither look for it, nor parse it.
-  if (!parts.connection.storesUnparsed(workflow)) {
-    const reason = "its run does not exist, and no signal is kept until `mycnet upgrade finalize`";
-    return logDroppedSignal(runs, id, signal.name, reason);
-  }
   const count = store.earlySignals(id)?.signals.length ?? 0;
   if (count >= workflowLimits.signals) {
     const reason = `its run does not exist, and ${count} signals wait for it already`;

@@ -42,8 +42,6 @@ export function startingVersion(ref: RunRef, wanted: number | undefined): Workfl
 /** Returns a run that is not stored yet. @throws `invalid_argument`, `too_large`. */
 export function newRun(call: Call, request: StartRequest, origin: Origin): RunRecord {
   checkRunId(call.id);
-  const { name, parts: { connection } } = call.runs.workflow;
-  connection.checkFormat(name, call.id);
   const fields = fieldsOfCall(call.context, "input");
   const startDigest = shortDigest(request.input);
   if (request.version !== undefined && mustStoreCallUnparsed(call, request.version)) {

@@ -12,7 +12,6 @@ import {
   type WorkflowStatus,
 } from "../../../../core/mod.ts";
 import { checkRunId } from "../state/values.ts";
-import { checkRunIdFormat } from "../../shared/long_ids.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import { standaloneRefusal } from "../../../shared/node/standalone.ts";
 import type { Shards } from "../../shards/contract.ts";
@@ -22,9 +21,6 @@ import type { RequestAnswer, RequestInput } from "../../shards/requests/type_sha
 import { anyShardKey, defaultShards, historyKeyOf, wholeShardKeyOf } from "../state/shard_keys.ts";
 import { numberAt } from "./bulk_wire.ts";
 import { type Requests, type RunHeader, workflowType } from "./wire.ts";
-
-/** The first format whose hosts all parse an input or signal that was stored as it was sent. */
-const unparsedValueFormat = 10;
 
 /** @throws `plugin_missing` if the node runs no shards. */
 export function requireShards(provided: Shards | undefined): Shards {
@@ -77,20 +73,6 @@ export class Connection {
     const { control, logs } = this.#providers;
     if (!control?.standalone || [...logs].some((it) => it.hosts(name))) return;
     throw standaloneRefusal(`no host for the workflow "${name}"`, "node.host()");
-  }
-
-  /** Checks a new run's id on a node that hosts a type. @throws `not_finalized`. */
-  checkFormat(hosted: string, id: string): void {
-    checkRunIdFormat(this.#providers.logs, hosted, id);
-  }
-
-  /**
-   * True if the cluster's format allows storing a value unparsed.
-   * @param hosted any workflow of this node, whose routes tell the format.
-   */
-  storesUnparsed(hosted: string): boolean {
-    const [log] = this.#providers.logs;
-    return (log?.routes(hosted).format ?? 0) >= unparsedValueFormat;
   }
 
   /** Sends a request about a run, again after each failover. */

@@ -177,12 +177,11 @@ export class RollingRestart {
 
   /**
    * Chooses the nodes and keeps other rolling restarts out. Restarts nothing.
-   * @param checkPlan rejects to refuse the chosen nodes.
    * @returns the ids, in the order of their restarts.
    * @throws `usage`, `unavailable`, `unhandled`, `unsupervised`, `restart_running` or
    * `permission_denied`.
    */
-  async prepare(checkPlan?: (ids: readonly string[]) => Promise<void>): Promise<string[]> {
+  async prepare(): Promise<string[]> {
     const { self, nodes, silent: unreported, withoutUpkeep = [] } = await this.#channel.nodes();
     this.#self = self;
     const silent = unreported.filter((id) => !withoutUpkeep.some((it) => it.id === id));
@@ -206,7 +205,6 @@ export class RollingRestart {
         remedy: `Run \`mycnet rolling-restart\`, or first restart this node alone: --only ${self}`,
       });
     }
-    await checkPlan?.(ids);
     const alone = this.#plan.filter(({ supervised }) => !supervised).map(({ id }) => id);
     if (alone.length > 0) {
       throw new MycnetError(
@@ -337,15 +335,9 @@ export class RollingRestart {
     }
   }
 
-  /** A node of release 9 does not know the request, and counts as idle. */
+  /** A node counts as idle if the channel cannot pass the request on. */
   async #quiesce(id: string, ms: number): Promise<Pick<NodeReport, "generation" | "runningWork">> {
-    const idle = { generation: 0 };
-    try {
-      return await this.#channel.quiesce?.(id, this.#turn, ms) ?? idle;
-    } catch (error) {
-      if (codeOf(error) === "invalid_argument") return idle;
-      throw error;
-    }
+    return await this.#channel.quiesce?.(id, this.#turn, ms) ?? { generation: 0 };
   }
 
   #warnOfStop(id: string): void {

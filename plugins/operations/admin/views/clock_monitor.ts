@@ -43,10 +43,9 @@ export interface ClockDependencies {
 export interface ClockAnswer {
   /** Its wall-clock time. */
   readonly at: number;
-  /** The time that it uses, which differs if it knows its clock to be wrong. Not in release 9. */
-  readonly agreedAt?: number | undefined;
-  /** Not in release 9. */
-  readonly uptimeMs?: number | undefined;
+  /** The time that it uses, which differs if it knows its clock to be wrong. */
+  readonly agreedAt: number;
+  readonly uptimeMs: number;
 }
 
 /** A node's wall clock minus this node's monotonic time. It stays valid if this node's clock is set. */
@@ -254,7 +253,7 @@ export class ClockMonitor implements ClockCheck {
         const latestMs = answer.at - sentMs;
         const originMs = Math.min(latestMs, Math.max(latestMs - roundTripMs, this.#originMs));
         const isFullNode = peers.list().some((it) => it.id === id && it.type === "sclerotia");
-        const { at, agreedAt = at, uptimeMs = this.#uptimeMs } = answer;
+        const { at, agreedAt, uptimeMs } = answer;
         return [{ id, originMs, usedOriginMs: originMs + agreedAt - at, isFullNode, uptimeMs }];
       }),
     );

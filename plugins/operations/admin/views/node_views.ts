@@ -195,14 +195,12 @@ export class NodeViews implements Views {
       const ids = node
         ? [node]
         : known.filter(servesViews).slice(0, maxPolledPerRound).map(({ id }) => id);
-      // Release 9 ignores `search`, so all its lines are asked for, and searched here.
-      const most = isFirst && search === undefined ? tail : historyLength;
+      const most = isFirst ? tail : historyLength;
       const answers = await Promise.allSettled(ids.map(async (node): Promise<LogLine[]> => {
         const after = places.get(node);
         const question = { ask: "lines", after, most, level, request, search } as const;
         const { items, last, dropped } = await this.#ask(node, question, linesSchema);
         places.set(node, last);
-        const found = items.filter(lineTest({ search }));
         const at = items[0]?.at ?? host.wallTime();
         const gap = {
           at,
@@ -210,7 +208,7 @@ export class NodeViews implements Views {
           message: "Log lines were dropped",
           fields: { dropped },
         } as const;
-        return [...dropped > 0 ? [gap] : [], ...found].map((it) => ({ node, ...it }));
+        return [...dropped > 0 ? [gap] : [], ...items].map((it) => ({ node, ...it }));
       }));
       // Only the first poll fails. Later the node may be restarting, and following should continue.
       if (isFirst && node && answers[0].status === "rejected") throw answers[0].reason;

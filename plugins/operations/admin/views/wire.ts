@@ -80,9 +80,7 @@ function historyPageOf<T>(item: z.ZodType<T>, most: number) {
 }
 
 /** The response to `clock`. */
-export const clockSchema = z.lazy(() =>
-  z.object({ at: time, agreedAt: time.optional(), uptimeMs: time.optional() })
-);
+export const clockSchema = z.lazy(() => z.object({ at: time, agreedAt: time, uptimeMs: time }));
 
 /** The response to `lines`. */
 export const linesSchema = z.lazy(() =>
