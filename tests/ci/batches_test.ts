@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { readTree } from "../lint/tree.ts";
 import { batchesOf } from "./batches.ts";
 import { isTestFile } from "./suites.ts";
-import { expectedTiming, readTimings, timingsIn } from "./timings.ts";
+import { costReport, expectedTiming, readTimings, timingsIn } from "./timings.ts";
 
 /** Batches files that are given as `[path, cpu, wall, text]`. */
 function batch(...rows) {
@@ -60,4 +60,15 @@ Deno.test("a file's time is that between two marks", () => {
   const { marks, total } = timingsIn(output);
   assert.deepEqual(marks.get("a"), { cpu: 2, wall: 5 });
   assert.deepEqual(total, { cpu: 4, wall: 7 });
+});
+
+Deno.test("a report names the ten slowest files, and each that has no record", () => {
+  const measured = new Map(
+    Array.from({ length: 12 }, (_, cpu) => [`file${cpu}`, { cpu, wall: 1 }]),
+  );
+  const recorded = new Map([...measured].slice(1));
+  const report = costReport([...measured.keys()], measured, recorded);
+  const [slowest, unrecorded] = report.split("Not in timings.txt");
+  assert.deepEqual(slowest.match(/(?<=file)\d+/g).map(Number), [11, 10, 9, 8, 7, 6, 5, 4, 3, 2]);
+  assert.deepEqual(unrecorded.match(/file\d+/g), ["file0"]);
 });

@@ -15,17 +15,15 @@
  * - `MYCNET_PROPERTY_SEED` is the seed of property tests, or `random`. Default 1.
  * - `DENO_JOBS` sets how many cores to use.
  */
-import { spawn } from "node:child_process";
-import { once } from "node:events";
 import { existsSync } from "node:fs";
-import { clearTimeout, setTimeout } from "node:timers";
 import { parseArgs } from "node:util";
 import { readTree, root, type SourceFile } from "../lint/tree.ts";
 import { type Batch, batchesOf } from "./batches.ts";
+import { runBounded } from "./bounded_process.ts";
 import { runWeighted, type Weighted } from "./schedule.ts";
 import { resultOf, type TestCounts, warningsIn } from "./steps.ts";
 import { extendedTests, isSimulation, simulationFlags, testSets } from "./suites.ts";
-import { readTimings, recordTimings, type Timing, timingsIn } from "./timings.ts";
+import { costReport, readTimings, recordTimings, type Timing, timingsIn } from "./timings.ts";
 import { environmentWithTools, installTools } from "./tools.ts";
 
 /** One `deno test` process. */
@@ -37,6 +35,9 @@ interface Job extends Weighted {
 
 /** The times of what has passed in this run, by the name of its file or job. */
 const measured = new Map<string, Timing>();
+
+/** Resolves when only jobs of low priority are left. */
+const normalJobsEnded = Promise.withResolvers<void>();
 
 const secondsSince = (start: number) => ((performance.now() - start) / 1000).toFixed(1);
 
@@ -52,7 +53,7 @@ async function run(job: Job, slot: number): Promise<TestCounts> {
   const start = performance.now();
   const deno = [Deno.execPath(), "test", "--allow-all", "--preload=./tests/ci/cpu_time.ts"];
   const command = lowPriority ? ["nice", "-n", "15", ...deno, simulationFlags] : deno;
-  const child = spawn(command[0], [...command.slice(1), ...args], {
+  const { success, output } = await runBounded([...command, ...args], {
     cwd: root,
     env: {
       ...env,
@@ -62,23 +63,11 @@ async function run(job: Job, slot: number): Promise<TestCounts> {
       MYCNET_TEST_SHARED: sharedFolder,
       MYCNET_TEST_WORKER: `${slot}`, // Selects the ports of tests/harness/ports.ts.
     },
-    stdio: ["ignore", "pipe", "pipe"],
+    timeoutMinutes: timeoutMinutesOf(job),
+    // A job of low priority may get almost no CPU time while the others run.
+    timeoutStart: lowPriority ? normalJobsEnded.promise : undefined,
   });
-  let output = "";
-  const streams = [child.stdout, child.stderr];
-  for (const stream of streams) stream.setEncoding("utf8").on("data", (text) => output += text);
-  const timeoutMinutes = timeoutMinutesOf(job);
-  const timer = setTimeout(() => {
-    const problem = lowPriority ? "printed nothing for" : "did not finish in";
-    output += `\nKilled: ${name} ${problem} ${timeoutMinutes} minutes.\n`;
-    child.kill("SIGKILL");
-    for (const stream of streams) stream.destroy(); // Its own children may hold the pipes open.
-  }, timeoutMinutes * 60_000);
-  // A job of low priority waits for the CPU while others run, so only its silence shows a hang.
-  if (lowPriority) child.stdout.on("data", () => timer.refresh());
-  const [code] = await once(child, "close");
-  clearTimeout(timer);
-  const counts = resultOf(output, code === 0);
+  const counts = resultOf(output, success);
   if (counts.failed + counts.ignored + warningsIn(output).length > 0) console.log(output);
   const status = counts.failed === 0 ? "ok    " : "FAILED";
   const { marks, total } = timingsIn(output);
@@ -153,7 +142,8 @@ function jobOf({ files, weight, seconds }: Batch): Job {
   };
 }
 
-const jobs = batchesOf(tree.filter(({ path }) => files.includes(path)), readTimings()).map(jobOf);
+const recorded = readTimings();
+const jobs = batchesOf(tree.filter(({ path }) => files.includes(path)), recorded).map(jobOf);
 
 const start = performance.now();
 const total = { passed: 0, failed: 0, ignored: 0 };
@@ -177,12 +167,14 @@ const hadDefaultStateDir = existsSync(defaultStateDir);
 
 const cores = Number(Deno.env.get("DENO_JOBS")) || navigator.hardwareConcurrency;
 await Promise.all([
-  runWeighted(jobs.filter((it) => !it.lowPriority), cores, runAndCount),
+  runWeighted(jobs.filter((it) => !it.lowPriority), cores, runAndCount)
+    .then(normalJobsEnded.resolve),
   runWeighted(jobs.filter((it) => it.lowPriority), cores, runAndCount), // These open no port.
 ]);
 
 Deno.removeSync(sharedFolder, { recursive: true });
 if (options.record) recordTimings(measured, [...quick, ...slow]);
+console.log(costReport(files, measured, recorded));
 for (const name of failures) console.log(`Failed: ${name}`);
 if (!hadDefaultStateDir && existsSync(defaultStateDir)) {
   console.log(

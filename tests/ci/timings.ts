@@ -76,3 +76,19 @@ export function timingsIn(output: string): PrintedTimings {
   }
   return { marks, total };
 }
+
+/** How many of the slowest files a report names. */
+const reportedFiles = 10;
+
+/** Names the files of a run that took the most CPU time, and those that lack a record. */
+export function costReport(files: readonly string[], measured: Timings, recorded: Timings): string {
+  const cpuOf = (path: string): number => measured.get(path)?.cpu ?? 0;
+  const lineOf = (path: string): string => `${cpuOf(path).toFixed(1).padStart(7)} s  ${path}`;
+  const slowest = files.toSorted((a, b) => cpuOf(b) - cpuOf(a));
+  const lines = ["", "Most CPU time:", ...slowest.slice(0, reportedFiles).map(lineOf)];
+  const unrecorded = slowest.filter((it) => !recorded.has(it));
+  if (unrecorded.length > 0) {
+    lines.push("Not in timings.txt, to which --record adds them:", ...unrecorded.map(lineOf));
+  }
+  return lines.join("\n");
+}

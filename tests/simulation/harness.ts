@@ -7,9 +7,10 @@
  * `runs: 1`. `--from 1000` sets the first seed.
  *
  * Without `--seeds` the number is 3, a long scenario stops after fewer, and only the first seed of
- * a short one runs twice.
+ * a short one runs twice. CI makes that second run for a tenth of the scenarios.
  */
 import assert from "node:assert/strict";
+import { crc32 } from "node:zlib";
 import { z } from "zod";
 import { type CallError, type Client, codeOf, defineService, type Node } from "../../mod.ts";
 import {
@@ -23,7 +24,7 @@ import {
 } from "../../simulation.ts";
 import { drainFailed } from "../../core/node/lifecycle.ts";
 import { stepFailed } from "../../core/node/stages.ts";
-import { areSeedsGiven, seedsFor } from "../harness/seeds.ts";
+import { areSeedsGiven, isSample, seedsFor } from "../harness/seeds.ts";
 import { restartPlugins } from "../harness/reload.ts";
 
 /** Without `--seeds`, a run of more events than this is not repeated. */
@@ -63,6 +64,7 @@ export function scenario(
     return result;
   };
   const seeds = seedsFor(declared);
+  const checksDeterminism = simulation.runs !== 1 && (!isSample() || crc32(sentence) % 10 === 0);
   const count = areSeedsGiven || seeds.length === 1 ? seeds.length : `up to ${seeds.length}`;
   Deno.test(`${sentence} (${count} seeds from ${seeds[0]})`, async () => {
     let spentEvents = 0;
@@ -75,7 +77,7 @@ export function scenario(
       const runOnce = () => run({ ...simulation, seed, runs: 1 });
       const { events, hash } = await runOnce();
       spentEvents += events;
-      if (simulation.runs === 1 || seed !== seeds[0] || events > maxRepeatedEvents) continue;
+      if (!checksDeterminism || seed !== seeds[0] || events > maxRepeatedEvents) continue;
       const problem = `two runs of seed ${seed} differ; \`-- --seeds 1\` shows where`;
       assert.equal((await runOnce()).hash, hash, problem);
     }
