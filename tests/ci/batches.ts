@@ -32,6 +32,9 @@ type Kind = keyof typeof limits;
 /** Marks a file that no other real-time test may run beside, such as one with a fixed port. */
 const runsAlone = /^\/\/ Runs alone: /m;
 
+/** The folders whose tests in real time share processes. */
+const sharedFolders = /^tests\/(ci|docs|harness|integration|interop|lint|mutation|upgrade)\//;
+
 /** A file that does one of these affects its whole process. */
 const needsOwnProcess =
   /Deno\.(env\.(set|delete)|chdir|test\.(before|after)\w+)\(|assertSnapshot|^\/\/ Own process: /m;
@@ -62,7 +65,7 @@ export function kindOf(file: SourceFile): Kind | undefined {
   if (needsOwnProcess.test(file.text)) return undefined;
   if (isSimulation(file.path)) return "simulation";
   if (isUnitTest(file)) return "unit";
-  return file.path.startsWith("tests/integration/") ? "integration" : undefined;
+  return sharedFolders.test(file.path) ? "integration" : undefined;
 }
 
 /** Joins neighbours of one kind and weight. */

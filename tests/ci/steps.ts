@@ -40,10 +40,11 @@ export function steps(entryPoints: readonly string[]): Step[] {
     { name: "lint", args: ["lint"] },
     { name: "types", args: ["task", "check"] },
     { name: "documentation", args: ["doc", "--lint", ...entryPoints] },
-    // In the root folder, `deno publish` takes the root package alone.
+    // In the root folder, `deno publish` takes the root package alone. It still reports slow types
+    // with `--no-check`, and the step above has checked the rest.
     ...["protocols/deno.json", "client/deno.json", "deno.json"].map((config) => ({
       name: `publish ${config}`,
-      args: ["publish", "--dry-run", "--allow-dirty", "--config", config],
+      args: ["publish", "--dry-run", "--allow-dirty", "--no-check", "--config", config],
     })),
     { name: "test", args: ["task", "test"] },
   ];

@@ -110,9 +110,14 @@ export function isSimulation(path: string): boolean {
   return path.startsWith("tests/simulation/");
 }
 
-/** Simulations make much garbage and have no pauses to avoid. These save a tenth of their CPU time. */
-export const simulationFlags =
-  "--v8-flags=--min-semi-space-size=64,--max-semi-space-size=64,--single-threaded-gc";
+/** Simulations make much garbage and have no pauses to avoid, so they collect it less often. */
+export const simulationFlags: string = "--v8-flags=" + [
+  "--min-semi-space-size=64",
+  "--max-semi-space-size=64",
+  "--initial-old-space-size=512",
+  "--single-threaded-gc",
+  "--no-flush-bytecode",
+].join();
 
 /** Whether `deno test` treats the file as a test module. */
 export function isTestFile(path: string): boolean {

@@ -7,7 +7,8 @@
  * `runs: 1`. `--from 1000` sets the first seed.
  *
  * Without `--seeds` the number is 3, a long scenario stops after fewer, and only the first seed of
- * a short one runs twice. CI makes that second run for a tenth of the scenarios.
+ * a short one runs twice. Two checks are the same for every scenario, so CI makes them for a tenth:
+ * that second run, and the graceful stop of the nodes that the script leaves running.
  */
 import assert from "node:assert/strict";
 import { crc32 } from "node:zlib";
@@ -64,7 +65,8 @@ export function scenario(
     return result;
   };
   const seeds = seedsFor(declared);
-  const checksDeterminism = simulation.runs !== 1 && (!isSample() || crc32(sentence) % 10 === 0);
+  const isThorough = !isSample() || crc32(sentence) % 10 === 0;
+  const checksDeterminism = isThorough && simulation.runs !== 1;
   const count = areSeedsGiven || seeds.length === 1 ? seeds.length : `up to ${seeds.length}`;
   Deno.test(`${sentence} (${count} seeds from ${seeds[0]})`, async () => {
     let spentEvents = 0;
@@ -74,7 +76,7 @@ export function scenario(
         continue;
       }
       if (spentEvents > eventBudget) break;
-      const runOnce = () => run({ ...simulation, seed, runs: 1 });
+      const runOnce = () => run({ stopNodes: isThorough, ...simulation, seed, runs: 1 });
       const { events, hash } = await runOnce();
       spentEvents += events;
       if (!checksDeterminism || seed !== seeds[0] || events > maxRepeatedEvents) continue;

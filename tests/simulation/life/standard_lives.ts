@@ -12,9 +12,19 @@ const fewerWorkloads = {
   schemaChange: "register",
 };
 
+const turns = 5;
+
 /** Takes turns with the workloads, because a long life with all of them is slow. */
 function someWorkloads(turn: number): string {
-  return allWorkloads.filter((_, at) => at % 5 === turn % 5).join();
+  return allWorkloads.filter((_, at) => at % turns === turn % turns).join();
+}
+
+/** Each event has a life with all workloads, and in CI with some. */
+function livesOf(kind: "outage" | "planned"): Arguments[] {
+  return eventsOf(kind).map((event, turn) => ({
+    events: event,
+    workloads: fewerWorkloads[event] ?? (isSample() ? someWorkloads(turn) : "all"),
+  }));
 }
 
 /** Hits one key again and again, since a race of a few milliseconds is not won each time. */
@@ -35,7 +45,10 @@ function faultLives(): Arguments[] {
   });
 }
 
-/** Each workload runs alone, under faults that are aimed at its marks and at those of a failover. */
+/**
+ * Each workload runs under faults that are aimed at its marks and at those of a failover. It runs
+ * alone, and in CI beside a few others.
+ */
 function aimedLives(): Arguments[] {
   const steps = [
     "crash@mark+pause@mark",
@@ -43,7 +56,11 @@ function aimedLives(): Arguments[] {
     "reshard+partition@mark",
     "crash@mark",
   ];
-  return allWorkloads.map((it) => ({ events: steps.join(), workloads: it }));
+  const groups = Array.from({ length: turns }, (_, turn) => someWorkloads(turn));
+  return (isSample() ? groups : allWorkloads).map((it) => ({
+    events: steps.join(),
+    workloads: it,
+  }));
 }
 
 export function standardLives(): Arguments[] {
@@ -62,8 +79,8 @@ export function standardLives(): Arguments[] {
     },
     { events: "longAbsence", workloads: "latentStore,primaryStore,register,presence,regions" },
     { events: "oldMajority", workloads: "primaryStore,register" },
-    ...eventsOf("outage").map((it) => ({ events: it, workloads: fewerWorkloads[it] })),
-    ...eventsOf("planned").map((it) => ({ events: it })),
+    ...livesOf("outage"),
+    ...livesOf("planned"),
     { events: "blueGreen", workloads: "log", "copy-seconds": "240" },
   ];
 }
