@@ -6,13 +6,13 @@ import { adminPlugin } from "../../plugins/operations/admin/plugin.ts";
 import { stopSecondsOf } from "../../cli/manifest/drain.ts";
 import { exitCodes } from "../../cli/mod.ts";
 import { projectFiles } from "../../cli/new/template.ts";
+import { runMycnet } from "../harness/cluster_cli.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import {
   nodeArguments,
   rootPath,
   startDeno,
   started,
-  startMycnet,
   taskPermissions,
   tempFolder,
 } from "../harness/processes.ts";
@@ -135,8 +135,8 @@ clusterTest("what the image runs is a node that its health check finds alive", a
 clusterTest("what the unit runs is a command with the options that it has", async () => {
   const [program, command, ...options] = directive("ExecStart").split(" ");
   assert.equal(program, "/usr/local/bin/mycnet");
-  await using help = startMycnet([command, "--help"]);
-  assert.equal((await help.ended()).code, 0, help.stderr.join("\n"));
+  const help = await runMycnet([command, "--help"]);
+  assert.equal(help.code, 0, help.stderr.join("\n"));
   for (const option of options.filter((it) => it.startsWith("--"))) {
     assert.ok(help.stdout.join("\n").includes(option), `mycnet ${command} has no ${option}`);
   }

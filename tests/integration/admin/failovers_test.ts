@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { failovers } from "../../../core/contracts/failover.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { createNode } from "../../../mod.ts";
+import { runMycnet } from "../../harness/cluster_cli.ts";
 import { TestCluster } from "../../harness/cluster.ts";
 import { browserTest } from "../../harness/chromium.ts";
 import { clusterTest } from "../../harness/leaks.ts";
@@ -50,9 +51,8 @@ async function shop() {
   });
   const words = ["--node", "b", "--config", cluster.configPath("b")];
   const run = async (...args: string[]) => {
-    await using child = startMycnet([...args, ...words]);
-    const { code } = await child.ended();
-    return { code, text: [...child.stdout, ...child.stderr].join("\n") };
+    const { code, stdout, stderr } = await runMycnet([...args, ...words]);
+    return { code, text: [...stdout, ...stderr].join("\n") };
   };
   const records = () => a.get(failovers).list();
   const kill = async () => {

@@ -3,7 +3,8 @@
  * two others are each one's backup and relay.
  */
 import assert from "node:assert/strict";
-import { type Child, rootPath, startDeno, startMycnet } from "../../harness/processes.ts";
+import { runMycnet } from "../../harness/cluster_cli.ts";
+import { type Child, rootPath, startDeno } from "../../harness/processes.ts";
 import { ask, TestCluster } from "../../harness/cluster.ts";
 
 const failovers = Number(Deno.env.get("MYCNET_FAILOVERS") ?? 5);
@@ -92,9 +93,8 @@ Deno.test("a region among processes", async (t) => {
   });
 
   const mycnet = async (...args: string[]) => {
-    await using command = startMycnet(["memory", ...args, "--node", "a"], { cwd: cluster.folder });
-    const { code } = await command.ended();
-    return `${code}: ${[...command.stdout, ...command.stderr].join("\n")}`;
+    const command = await runMycnet(["memory", ...args, "--node", "a"], cluster.folder);
+    return `${command.code}: ${[...command.stdout, ...command.stderr].join("\n")}`;
   };
 
   await t.step("is shown, failed over and removed by way of another node", async () => {

@@ -5,6 +5,7 @@ import { createNode, defineQueue, NonRetryableError } from "../../../mod.ts";
 import { carriedTrace, carryTrace } from "../../../plugins/shared/calls/tracing.ts";
 import { contextOf } from "../../../plugins/shared/calls/tracing_fakes.ts";
 import { createTestCluster } from "../../../testing.ts";
+import { runMycnet } from "../../harness/cluster_cli.ts";
 import { browserTest } from "../../harness/chromium.ts";
 import { TestCluster } from "../../harness/cluster.ts";
 import { clusterTest } from "../../harness/leaks.ts";
@@ -35,8 +36,7 @@ clusterTest(
   async () => {
     await using it = await start();
     const run = async (...args: string[]) => {
-      await using command = startMycnet(["queues", ...args, ...it.config]);
-      await command.ended();
+      const command = await runMycnet(["queues", ...args, ...it.config]);
       return [...command.stdout, ...command.stderr].join("\n");
     };
     assert.match(await run("list", "mails", "failed"), /"<b>ada\\u001b.* failed .* no <img/);

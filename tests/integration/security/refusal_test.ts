@@ -14,8 +14,8 @@ import { clusterPaths, nodePaths } from "../../../plugins/shared/storage/state_f
 import { issueNode } from "../../../plugins/cluster/identity/certificates.ts";
 import { publicKeyOf } from "../../../plugins/cluster/identity/keys.ts";
 import { createNode, type NodeEvent } from "../../../mod.ts";
+import { runMycnet } from "../../harness/cluster_cli.ts";
 import { clusterTest } from "../../harness/leaks.ts";
-import { startMycnet } from "../../harness/processes.ts";
 import { ask, logged, logLines, type RunningProcess, TestCluster } from "../../harness/cluster.ts";
 
 const dayMs = 86_400_000;
@@ -194,10 +194,10 @@ clusterTest(
       "a certificate renewed on disk is shown to newcomers and cuts no link",
       async () => {
         const { certificate } = nodePaths(cluster.stateDir, "a");
-        await using renewing = startMycnet(
+        const renewing = await runMycnet(
           ["init", "--config", cluster.configPath("a"), "--nodes", "a:sclerotia", "--force"],
         );
-        assert.equal((await renewing.ended()).code, 0, renewing.stderr.join("\n"));
+        assert.equal(renewing.code, 0, renewing.stderr.join("\n"));
         await logged(a, "Loaded new credentials");
         const renewed = new X509Certificate(await Deno.readTextFile(certificate));
         assert.equal(await shownBy(cluster.address("a")), renewed.serialNumber);
