@@ -19,7 +19,9 @@ const utf8Slice = typeof Buffer === "undefined" ? undefined : Buffer.prototype.u
 
 /** Writes as much of a string as fits. A lone surrogate becomes U+FFFD. */
 export function writeText(text: string, bytes: Uint8Array): { read: number; written: number } {
-  return encoder.encodeInto(text, bytes);
+  const { read, written } = encoder.encodeInto(text, bytes);
+  // Deno returns floats. V8 would keep each position that one is added to as a float, for good.
+  return { read: read | 0, written: written | 0 };
 }
 
 /** Decodes some bytes. Returns undefined if they may be malformed, or start with U+FEFF. */
