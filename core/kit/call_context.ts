@@ -127,25 +127,21 @@ export function callCancellation(
 }
 
 /**
- * Runs `serve(call)` with `call` as the parent of the calls that it makes.
+ * Runs `serve` with `call` as the parent of the calls that it makes.
  * @param lasting false if the handler is expected to finish synchronously.
  */
-export function serveWithin<T extends ParentCall>(
-  call: T,
-  serve: (call: T) => void,
-  lasting: boolean,
-): void {
+export function serveWithin(call: ParentCall, serve: () => void, lasting: boolean): void {
   if (!lasting && !callsAreMade) return serveOnStack(call, serve);
   const box: CallBox = { call };
-  storage.run(box, () => serve(call));
+  storage.run(box, serve);
   if (call.finished) box.call = undefined;
 }
 
 /** Like {@linkcode serveWithin}, but `call` is the parent only until `serve` returns. */
-export function serveOnStack<T extends ParentCall>(call: T, serve: (call: T) => void): void {
+export function serveOnStack(call: ParentCall, serve: () => void): void {
   onStack = call;
   try {
-    serve(call);
+    serve();
   } finally {
     onStack = undefined;
   }

@@ -17,7 +17,10 @@ class ContextProperty<T> implements ContextVariable<T> {
   readonly #key = Symbol();
 
   run<R>(value: T, work: () => R): R {
-    return inContext({ ...currentContext(), [this.#key]: value } as AsyncContext, work);
+    // Once several variables are in use, a literal with a computed key takes six times as long.
+    const record: Record<symbol, unknown> = Object.assign({}, currentContext());
+    record[this.#key] = value;
+    return inContext(record as unknown as AsyncContext, work);
   }
 
   getStore(): T | undefined {

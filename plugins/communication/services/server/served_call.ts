@@ -399,7 +399,7 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     const parsed = parseValue(this.#schemas.input, input);
     if (parsed instanceof Promise) {
       // The continuation runs on another stack, so the call context must be restored.
-      parsed.then((result) => serveWithin(this, (it) => it.#invoke(result), true));
+      parsed.then((result) => serveWithin(this, () => this.#invoke(result), true));
     } else this.#invoke(parsed);
   }
 

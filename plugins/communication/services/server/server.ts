@@ -698,10 +698,11 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     const lasting = method.lasting || isWrapped;
     // A session's host gives each handler a parent call of its own.
     const serve = method.isSession && !isWrapped ? serveOnStack : serveWithin;
-    if (tracing.idle(trace)) return serve(call, (it) => it.run(body), lasting);
+    const run = (): void => call.run(body);
+    if (tracing.idle(trace)) return serve(call, run, lasting);
     const work = { service: method.service.name, method: method.name, peer: caller.id };
     call.span = tracing.begin({ kind: "server", ...work }, trace);
-    tracing.run(call.span, trace, () => serve(call, (it) => it.run(body), lasting));
+    tracing.run(call.span, trace, () => serve(call, run, lasting));
   }
 
   released(call: ServedCall, code: string | undefined): void {
