@@ -23,25 +23,34 @@ export interface TypedSendOptions extends SendOptions {
 }
 
 /** Adds the schema to options that may make a message guaranteed. Wrong ones are left to be refused. */
-function withSchema(options: SendOptions = {}, { schema }: MessageDefinition): TypedSendOptions {
-  const mayBeStored = isPlain(options) && (options.reliability ?? "guaranteed") === "guaranteed";
+function withSchema(
+  options: SendOptions | undefined,
+  { schema }: MessageDefinition,
+): TypedSendOptions {
+  const mayBeStored = options === undefined ||
+    (isPlain(options) && (options.reliability ?? "guaranteed") === "guaranteed");
   return mayBeStored ? { ...options, [payloadSchema]: schema } : options;
 }
 
 // Each function encodes its value before it returns, since the caller may then change it. A payload
 // is awaited only if its schema is asynchronous, so that messages keep their order.
 
-/** See `Messenger.send`. */
-export async function sendTyped(
-  sender: Pick<ByteSender, "send">,
+/** See `Messenger.send`. Not async: an extra promise is measurable on this hot path. */
+export function sendTyped(
+  sendBytes: ByteSender["send"],
   node: string,
   message: MessageDefinition,
   value: unknown,
   options: SendOptions | undefined,
 ): Promise<void> {
-  const payload = toBytes(message, value);
-  const bytes = payload instanceof Promise ? await payload : payload;
-  await sender.send(node, message.name, bytes, withSchema(options, message));
+  const send = (bytes: Uint8Array): Promise<void> =>
+    sendBytes(node, message.name, bytes, withSchema(options, message));
+  try {
+    const payload = toBytes(message, value);
+    return payload instanceof Promise ? payload.then(send) : send(payload);
+  } catch (error) {
+    return Promise.reject(error);
+  }
 }
 
 /** See `Messenger.request`. */

@@ -168,21 +168,22 @@ export abstract class NodeMessages {
     value: unknown,
     options?: SendOptions,
   ): Promise<void> {
-    if (typeof message !== "string") return sendTyped(this, node, message, value, options);
-    if (options !== undefined) {
-      try {
-        validateOptions("node.send", options, rules.send);
-      } catch (error) {
-        return Promise.reject(error);
-      }
+    try {
+      validateOptions("node.send", options, rules.send);
+    } catch (error) {
+      return Promise.reject(error);
     }
+    return typeof message === "string"
+      ? this.#sendBytes(node, message, value as Uint8Array, options)
+      : sendTyped(this.#sendBytes, node, message, value, options);
+  }
+
+  readonly #sendBytes: ByteSender["send"] = (node, name, bytes, options) => {
     // Not async: an extra promise is measurable on this hot path.
     const { running } = this.#program;
-    if (running !== undefined) {
-      return running.messenger.send(node, message, value as Uint8Array, options);
-    }
-    return this.#sendAfterReload(node, message, snapshot(value), options);
-  }
+    if (running !== undefined) return running.messenger.send(node, name, bytes, options);
+    return this.#sendAfterReload(node, name, snapshot(bytes), options);
+  };
 
   /** Sends a request to a node and waits for the reply. See {@linkcode Messenger.request}. */
   request(
@@ -359,7 +360,7 @@ export abstract class NodeMessages {
     options: SendOptions | undefined,
   ): Promise<void> {
     await this.#program.reloaded(options ?? {});
-    await this.send(node, name, bytes, options);
+    await this.#sendBytes(node, name, bytes, options);
   }
 
   async #askAfterReload(

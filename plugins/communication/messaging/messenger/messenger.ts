@@ -542,7 +542,10 @@ export class NodeMessenger implements ByteSender, Disposable {
     const schema = level === "guaranteed" ? options[payloadSchema] : undefined;
     const metadata = schema && fieldMetadata(schema, bytes);
     const fields = { route, metadata, affinityKey, fencingEpoch, trace: this.#tracing.outgoing() };
-    return this.#delivery.send(node, level, type, fitAffinity(fields), bytes, options);
+    const sending = this.#delivery.send(node, level, type, fitAffinity(fields), bytes, options);
+    // Delivery catches a guaranteed message's error to count it. If nobody awaits a typed one, the
+    // error must still be an unhandled rejection.
+    return schema === undefined ? sending : sending.then();
   }
 
   #levelOf(link: PeerLink): ReliabilityLevel {

@@ -41,7 +41,7 @@ export function typedMessenger(
     ) =>
       typeof name === "string"
         ? sender.send(to, name, value, options)
-        : sendTyped(sender, to, name, value, options),
+        : sendTyped(sender.send, to, name, value, options),
     request: (
       to: string,
       name: string | RequestDefinition,
