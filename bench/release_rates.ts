@@ -1,79 +1,98 @@
 /**
- * Calls, messages, session updates, jobs and runs beside the previous release, to show a regression.
+ * The CPU time of calls, messages, session updates, jobs and runs beside an earlier release.
  *
- *     deno run -A bench/release_rates.ts [--seconds 1.5] [--rounds 6] [--json]
+ *     deno run -A bench/release_rates.ts [--release 9] [--only calls,ownCalls] [--rounds 60] [--json]
  *
- * Each release has three nodes in one process, so the rates show CPU time, not a cluster's capacity.
- * The rounds are spread over several pairs of processes, since each is compiled differently.
- * Rates can vary twofold between rounds, so the default shows only a large regression. Use
- * `--rounds 45`, which takes 15 minutes, for a smaller one.
+ * Each release has three nodes in one process, so the figures do not show a cluster's capacity. The
+ * default release is the previous one, and `ownCalls` go to the caller's own node.
+ *
+ * A figure is the least of many short rounds, because other work on the machine only adds to a
+ * round's time. So it leaves out rare work, such as full garbage collections. The rounds are spread
+ * over several pairs of processes, since each is compiled differently. The brackets hold the lowest
+ * and the highest ratio of a single pair. They are wide on a busy machine: use bench/costs.ts there.
  */
 import { pathToFileURL } from "node:url";
 import { rootPath, tempFolder } from "../tests/harness/processes.ts";
 import { previousRelease, unpackInto } from "../tests/upgrade/releases.ts";
 import { makeCluster } from "./lib/cluster.ts";
-import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
 import { addRows } from "./lib/progress.ts";
-import type { Report } from "./lib/report.ts";
-import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
+import type { Report, Row } from "./lib/report.ts";
+import { alternate, rangeOfRatios } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
-
-type Row = Report["rows"][number];
+import type { RoundOptions } from "./programs/release_rates.ts";
 
 const programPath = "bench/programs/release_rates.ts";
 const ids = ["a", "b", "c"];
 const inFlight = 128;
 const pairs = 3;
-const allKinds = ["calls", "messages", "updates", "jobs", "runs"];
+const warmUpRounds = 10;
+/** How many operations of each kind a round has. They take 50 to 100 ms. */
+const roundSizes: Readonly<Record<string, number>> = {
+  calls: 8192,
+  ownCalls: 16_384,
+  messages: 12_288,
+  updates: 1024,
+  jobs: 768,
+  runs: 256,
+};
 
 async function start(stack: AsyncDisposableStack, root: string): Promise<Program> {
   const { stateDir } = stack.use(await makeCluster(ids.map((id) => ({ id, type: "sclerotia" }))));
   return stack.use(await Program.start(pathToFileURL(root + programPath), { stateDir, ids }));
 }
 
-async function compare(
-  what: string,
-  previousRoot: string,
-  { seconds, rounds }: BenchOptions,
-): Promise<Row> {
-  const rateOf = (program: Program) => async () =>
-    (await program.ask<Round>("load", { what, inFlight, ms: 1000 * seconds })).perSecond;
-  const ours: number[] = [];
-  const before: number[] = [];
+async function compare(what: string, earlierRoot: string, rounds: number): Promise<Row> {
+  const round: RoundOptions = { what, operations: roundSizes[what], inFlight };
+  const leastOfOurs: number[] = [];
+  const leastOfEarlier: number[] = [];
   for (let pair = 0; pair < pairs; pair++) {
     await using programs = new AsyncDisposableStack();
     const current = await start(programs, rootPath);
-    const previous = await start(programs, previousRoot);
-    const sides = { ours: rateOf(current), before: rateOf(previous) };
-    await alternate(2, sides); // Warms up both.
-    const rates = await alternate(Math.ceil(rounds / pairs), sides);
-    ours.push(...rates.ours);
-    before.push(...rates.before);
+    const earlier = await start(programs, earlierRoot);
+    const sides = {
+      ours: () => current.ask<number>("round", round),
+      earlier: () => earlier.ask<number>("round", round),
+    };
+    await alternate(warmUpRounds, sides);
+    const times = await alternate(Math.ceil(rounds / pairs), sides);
+    leastOfOurs.push(Math.min(...times.ours));
+    leastOfEarlier.push(Math.min(...times.earlier));
   }
-  return { what, ours: median(ours), before: median(before), times: ratioOfMedians(ours, before) };
+  const ours = Math.min(...leastOfOurs);
+  const before = Math.min(...leastOfEarlier);
+  const ratio = { value: ours / before, ...rangeOfRatios(leastOfOurs, leastOfEarlier) };
+  return { what, ours, before, ratio };
 }
 
 /** Measures both releases in turns. */
 export async function benchReleaseRates(
-  options: BenchOptions,
-  kinds: readonly string[] = allKinds,
+  { rounds, release = previousRelease, only = Object.keys(roundSizes) }: BenchOptions,
 ): Promise<Report> {
-  await using stack = new AsyncDisposableStack();
-  const previousRoot = `${stack.use(await tempFolder()).path}/`;
-  await unpackInto(previousRoot, previousRelease);
-  await Deno.copyFile(rootPath + programPath, previousRoot + programPath);
+  const unknown = only.find((it) => !Object.hasOwn(roundSizes, it));
+  if (unknown !== undefined) {
+    throw new Error(`--only: some of ${Object.keys(roundSizes)} expected, not "${unknown}"`);
+  }
+  await using folder = await tempFolder();
+  const earlierRoot = `${folder.path}/`;
+  await unpackInto(earlierRoot, release);
+  await Deno.copyFile(rootPath + programPath, earlierRoot + programPath);
   const rows: Row[] = [];
-  for (const what of kinds) addRows(rows, await compare(what, previousRoot, options));
+  for (const what of only) addRows(rows, await compare(what, earlierRoot, rounds));
   return {
     bench: "release_rates",
-    what: `operations per second with ${inFlight} in flight, beside release ${previousRelease}`,
-    columns: ["what", "ours", "before", "times"].map((key) => ({ key, title: key })),
+    what: `the least CPU time of one operation, with ${inFlight} in flight`,
+    columns: [
+      { key: "what", title: "what" },
+      { key: "ours", title: "µs" },
+      { key: "before", title: `release ${release}: µs` },
+      { key: "ratio", title: "ratio" },
+    ],
     rows,
   };
 }
 
 if (import.meta.main) {
-  await runBenches([benchReleaseRates], { takesMinutes: 5, defaults: { seconds: 1.5, rounds: 6 } });
+  await runBenches([benchReleaseRates], { takesMinutes: 4, defaults: { rounds: 60 } });
 }

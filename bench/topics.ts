@@ -1,6 +1,5 @@
 /**
  * Topics beside NATS: deliveries of 128-byte values per second of the CPU time of all processes.
- * Run alone, it also sets default `high` messages beside the previous release.
  *
  *     deno run -A bench/topics.ts [--seconds 1.5] [--rounds 4] [--no-install] [--json]
  *
@@ -18,7 +17,6 @@ import { addRows } from "./lib/progress.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
-import { benchReleaseRates } from "./release_rates.ts";
 
 const burst = 20_000;
 
@@ -108,8 +106,5 @@ export async function benchTopics(
 }
 
 if (import.meta.main) {
-  await runBenches([benchTopics, (it) => benchReleaseRates(it, ["messages"])], {
-    takesMinutes: 2,
-    defaults: { seconds: 1.5, rounds: 4 },
-  });
+  await runBenches([benchTopics], { takesMinutes: 2, defaults: { seconds: 1.5, rounds: 4 } });
 }

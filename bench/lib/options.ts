@@ -85,6 +85,10 @@ export interface BenchOptions {
   readonly hosts: number;
   /** Measure the previous release too. Default false. */
   readonly previous: boolean;
+  /** The release to compare with. Default: the previous one. */
+  readonly release?: number;
+  /** The names of the rows to measure. Default: all. */
+  readonly only?: readonly string[];
   /** Start hosts without the heap and allocator flags for their limit. Default false. */
   readonly noFlags: boolean;
   /** Print JSON instead of a table. Default false. */
@@ -151,6 +155,8 @@ const flags = {
   shards: { type: "string" },
   hosts: { type: "string" },
   previous: { type: "boolean" },
+  release: { type: "string" },
+  only: { type: "string" },
   "no-flags": { type: "boolean" },
   json: { type: "boolean" },
 } as const;
@@ -202,6 +208,8 @@ export function parseOptions(
     ...(shards !== undefined && { shards: numbers("shards", shards, 1, 1024) }),
     ...(values.hosts !== undefined && { hosts: number("hosts", values.hosts, 3, 32) }),
     ...(values.previous && { previous: true }),
+    ...(values.release !== undefined && { release: number("release", values.release, 5, 1000) }),
+    ...(values.only !== undefined && { only: values.only.split(",") }),
     ...(values["no-flags"] && { noFlags: true }),
     ...(values["start-only"] && { startOnly: true }),
     ...(values["fast-detection"] && { fastDetection: true }),
