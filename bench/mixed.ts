@@ -13,8 +13,8 @@
  * hosts. Each cluster has three host processes, mutual TLS and three copies. PostgreSQL has one
  * synchronous standby and no TLS.
  *
- * Each turn starts with unmeasured load, so that caches and leases are warm. mixed_counts.ts counts the
- * work of each operation. Latencies are medians.
+ * Each turn starts with unmeasured load, so that caches and leases are warm. costs.ts counts the work
+ * of each operation. Latencies are medians.
  */
 import { pathToFileURL } from "node:url";
 import { freePorts } from "../tests/harness/ports.ts";

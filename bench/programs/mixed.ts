@@ -1,21 +1,12 @@
-/** A host or the client of the workloads of bench/mixed.ts, with its records in a session type. */
+/** A host or the client of bench/failover.ts: the workloads of mixed_load.ts on a session type. */
 import { z } from "zod";
-import { defineService, defineSession, type Node } from "../../mod.ts";
+import { defineSession, type Node } from "../../mod.ts";
 import { cpuUs } from "../lib/cpu.ts";
 import { type Commands, programArgument, serveCommands } from "../lib/program.ts";
-import { countWork } from "../lib/work_counter.ts";
-import {
-  fieldCount,
-  mixedCommands,
-  newText,
-  pageSize,
-  type RecordId,
-  type RecordStore,
-} from "./mixed_load.ts";
+import { mixedCommands, pageSize, type RecordId, type RecordStore } from "./mixed_load.ts";
 import { settled, startNode } from "./sessions.ts";
 
-const { records, isCounted } = programArgument<{ records: number; isCounted?: boolean }>();
-const counts = isCounted && await countWork();
+const { records } = programArgument<{ records: number }>();
 const state = z.object({ owner: z.int(), at: z.int(), fields: z.array(z.string()) });
 const record = defineSession("record", {
   version: 1,
@@ -27,11 +18,6 @@ const record = defineSession("record", {
   },
   indexes: { byOwner: { on: ["owner"], orderBy: "at" } },
 });
-/** Returns as much as a read, and stores nothing. */
-const constant = defineService("constant", {
-  version: 1,
-  methods: { read: { input: z.void(), output: state } },
-});
 
 function host(node: Node): void {
   node.host(record, {
@@ -40,8 +26,6 @@ function host(node: Node): void {
     set: ({ field, text }, { state }) => void (state.fields[field] = text),
     read: (_, { state }) => state,
   });
-  const value = { owner: 0, at: 0, fields: Array.from({ length: fieldCount }, newText) };
-  node.serve(constant, { read: () => value });
 }
 
 function clientCommands(node: Node): Commands {
@@ -55,9 +39,8 @@ function clientCommands(node: Node): Commands {
       return (await query.page({ order: "desc", limit: pageSize })).items;
     },
   };
-  const plain = node.client(constant);
   return {
-    ...mixedCommands(store, records, { plain: (done) => void plain.read().then(done) }),
+    ...mixedCommands(store, records),
     settled: () => settled(node, 1),
   };
 }
@@ -69,6 +52,5 @@ const isHost = node.self.type === "sclerotia";
 if (isHost) host(node);
 await serveCommands("", {
   cpu: cpuUs,
-  ...counts && { counts },
   ...!isHost && clientCommands(node),
 });

@@ -44,12 +44,8 @@ function zipfian(count: number): () => number {
   };
 }
 
-/** Returns the commands that fill a store and load it. @param further other kinds of load. */
-export function mixedCommands(
-  store: RecordStore,
-  records: number,
-  further: Record<string, Start> = {},
-): Commands {
+/** Returns the commands that fill a store and load it. */
+export function mixedCommands(store: RecordStore, records: number): Commands {
   const owners = Math.floor(records / recordsPerOwner);
   const idOf = (at: number): RecordId => ({ owner: at % owners, at });
   const popular = zipfian(records);
@@ -72,7 +68,6 @@ export function mixedCommands(
     update,
     page,
     "page B": pageB,
-    ...further,
   };
   let filled = 0;
   return {
