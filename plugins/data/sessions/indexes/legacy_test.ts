@@ -45,7 +45,7 @@ Deno.test("installing stores the conversion, which then no longer depends on the
   catalog.install([]);
   assert.equal(catalog.hasUnsavedConversion, false);
   const { version, indexes: [stored] } = decode(rows.get(catalogRow));
-  assert.deepEqual([version, stored.migrations], [2, 3]);
+  assert.deepEqual([version, stored.migrations], [3, 3]);
   rows.delete("xabcdeff k");
   assert.equal(open().active[0].projections[0].phase, "filling");
 });

@@ -7,8 +7,8 @@
  *     <hash>:<claims>            if a gateway's client has sent the signal
  *     =<hash>:<value>/<client>   its value, and the client for whom a handler has sent it
  *
- * Each part is a digest. What release 9 has stored has no entry of the third kind. The
- * entries of an older key move to a row of their own, which is kept for another day.
+ * Each part is a digest. What release 9 has stored has no entry of the third kind. The entries
+ * of an older key move to a row of their own, which is kept for another day.
  *
  * That row is a `Reply` without a reply: it is used only for its expiry.
  */
