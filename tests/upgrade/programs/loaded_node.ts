@@ -141,9 +141,11 @@ const features: Features = {
   },
 };
 const rounds = new Map(Object.keys(features).map((name) => [name, 0]));
+/** The others take several commits, and run less often so that they cannot fill a slow machine. */
+const cheapFeatures = new Set(["call", "stream", "message", "session"]);
 
 async function repeat(name: string): Promise<void> {
-  const pauseMs = name === "region" ? 600 : 300;
+  const pauseMs = cheapFeatures.has(name) ? 300 : 1500;
   while (!stopping.signal.aborted) {
     await features[name]().catch((error) => log("failed", `${label} ${name}: ${error}`));
     rounds.set(name, rounds.get(name)! + 1);
