@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the programs that `deno task test:all` needs, on Debian, as root.
 # Usage: install.sh FOLDER [--extended], which `deno task test:all --install` runs.
-# --extended adds what only the extended tests of containers need.
+# --extended adds what only the extended tests need.
 #
 # Libraries and plain tools are installed with apt. Servers are unpacked into the folder, so that
 # none is started as a service. What is there already is left alone.
@@ -205,10 +205,10 @@ install_kubelet() {
 
 steps=(install_packages "unpack prometheus prometheus promtool" "unpack etcd-server etcd"
   "unpack nginx nginx" unpack_etcd_35 install_consul install_postgres "conda_program actionlint"
-  install_old_deno "unpack_with_libraries haproxy" "unpack_with_libraries pgbouncer"
-  install_kubernetes "conda_program docker-compose" install_seaweedfs install_conda_etcd)
+  install_old_deno "conda_program docker-compose" install_seaweedfs install_conda_etcd)
 if [ "${2:-}" = --extended ]; then
-  steps+=(unpack_container_engine bootstrap_debian install_image_node install_kubelet)
+  steps+=("unpack_with_libraries haproxy" "unpack_with_libraries pgbouncer" install_kubernetes
+    unpack_container_engine bootstrap_debian install_image_node install_kubelet)
 fi
 
 failed=0

@@ -51,24 +51,43 @@ export const extendedTests: readonly string[] = [
   "tests/integration/gateway/live_page_test.ts",
   // files_test.ts and the simulation of a page's streams
   "tests/integration/gateway/file_jobs_test.ts",
-  // tutorial_test.ts, bundle_test.ts and tests/conformance/templates_test.ts
+  // commands_test.ts, bundle_test.ts and tests/conformance/templates_test.ts
   "tests/deployment/package/deno_test.ts",
   "tests/deployment/package/npm_clone_test.ts",
   "tests/deployment/package/npm_test.ts",
   "tests/deployment/package/plugins_test.ts",
-  // manifest_test.ts and join_test.ts
+  // the unit tests of the manifests and of discovery
   "tests/deployment/kubernetes/cluster_test.ts",
   "tests/deployment/kubernetes/ipv6_test.ts",
   "plugins/discovery/kubernetes_test.ts",
-  // restarts/rolling_test.ts, tests/upgrade/leave_test.ts and the simulation of the ticket shop
+  // tests/upgrade/rolling_test.ts and the life simulation
   "tests/integration/restarts/deploy_test.ts",
   "tests/integration/sessions/tickets_test.ts",
   // the life simulation
   "tests/integration/restarts/replacement_test.ts",
   // the other upgrade tests
+  "tests/upgrade/accepted_loss_test.ts",
+  "tests/upgrade/finalize_test.ts",
+  "tests/upgrade/guest_state_test.ts",
+  "tests/upgrade/leave_test.ts",
+  "tests/upgrade/pipelining_test.ts",
+  "tests/upgrade/queues_test.ts",
+  "tests/upgrade/raft_disk_test.ts",
+  "tests/upgrade/request_ids_test.ts",
   "tests/upgrade/reshard_test.ts",
+  "tests/upgrade/shrink_test.ts",
   // the other simulations of their folders, and the life simulation
+  "tests/simulation/alerts/healthy_test.ts",
+  "tests/simulation/backups/full_disk_test.ts",
+  "tests/simulation/backups/random_restores_test.ts",
+  "tests/simulation/delivery/return_test.ts",
+  "tests/simulation/links/pool_test.ts",
+  "tests/simulation/membership/seeds_test.ts",
   "tests/simulation/poison/stored_work_test.ts",
+  "tests/simulation/reshard/memory_test.ts",
+  "tests/simulation/services/learned_test.ts",
+  "tests/simulation/sessions/new_copy_test.ts",
+  "tests/simulation/shards/copy_traffic_test.ts",
   "tests/simulation/queues/faults_test.ts",
   "tests/simulation/services/three_datacenters_test.ts",
   // templates_test.ts, and tests/simulation/spores/custom_exchange_test.ts
@@ -81,21 +100,64 @@ export const extendedTests: readonly string[] = [
   "tests/upgrade/authorize_test.ts",
   // s3_store_test.ts
   "tests/integration/backups/s3_cluster_test.ts",
-  // engines_test.ts and failover_test.ts
+  // failover_test.ts
   "tests/integration/memory/sqlite_drill_test.ts",
-  // vm_test.ts
+  // pages_test.ts, vm_flush_test.ts and the simulation of machines
   "tests/integration/memory/vm_errors_test.ts",
   "tests/integration/memory/vm_bridge_test.ts",
   "tests/integration/memory/vm_lifecycle_test.ts",
   "tests/upgrade/guests_test.ts",
   // serf_test.ts
   "tests/interop/serf_survival_test.ts",
-  // tests/simulation/poison/, and the kill tests of queues and sessions
+  // tests/simulation/poison/, and the kill test of sessions
   "tests/integration/poison/out_of_memory_test.ts",
-  // doc_examples_test.ts
   // demo_test.ts
   "tests/integration/cli/demo_drills_test.ts",
   "tests/integration/cli/demo_interrupt_test.ts",
+  // commands_test.ts, which runs each command of the packed package, and bundle_test.ts
+  "tests/deployment/package/tutorial_test.ts",
+  "tests/deployment/package/executable_test.ts",
+  "tests/deployment/package/jsr_test.ts",
+  "tests/integration/cli/getting_started_test.ts",
+  "tests/integration/cli/dev_test.ts",
+  "tests/integration/cli/permissions_test.ts",
+  "tests/integration/joining/machines_test.ts",
+  // the unit tests of the manifests and of joining, and tests/integration/joining/
+  "tests/deployment/kubernetes/manifest_test.ts",
+  "tests/deployment/kubernetes/join_test.ts",
+  // the kill tests of services, sessions, regions and the journal, and the life simulation
+  "tests/integration/admin/failovers_test.ts",
+  "tests/integration/coordination/failover_test.ts",
+  "tests/integration/delivery/kill_test.ts",
+  "tests/integration/queues/kill_test.ts",
+  "tests/integration/gateway/chat_test.ts",
+  "tests/integration/sessions/local_reads_test.ts",
+  // tests/upgrade/rolling_test.ts, and the deploys and stops of the simulations
+  "tests/integration/restarts/rolling_test.ts",
+  "tests/integration/restarts/schema_deploy_test.ts",
+  "tests/integration/queues/stop_test.ts",
+  // gossip_test.ts, and the simulations of links and membership
+  "tests/integration/links/edge_fleet_test.ts",
+  "tests/integration/links/proxy_test.ts",
+  "tests/integration/membership/clock_test.ts",
+  "tests/integration/membership/partition_test.ts",
+  "tests/integration/services/health_test.ts",
+  "tests/interop/memberlist_test.ts",
+  // the other tests of their folders
+  "tests/integration/api/soak_test.ts",
+  "tests/integration/backups/full_disk_test.ts",
+  "tests/integration/bad_input/sizes_test.ts",
+  "tests/integration/bulk/recursive_copy_test.ts",
+  "tests/integration/encryption/databases_test.ts",
+  "tests/integration/encryption/rotation_test.ts",
+  "tests/integration/memory/engines_test.ts",
+  "tests/integration/memory/vm_test.ts",
+  "tests/integration/security/remove_command_test.ts",
+  "tests/integration/sessions/backup_test.ts",
+  "tests/integration/sessions/full_history_test.ts",
+  "tests/integration/transactions/postgres_stalls_test.ts",
+  "tests/integration/workflows/following_test.ts",
+  "tests/integration/workflows/storage_test.ts",
   // membership_test.ts, and the type check of every benchmark
   "bench/bench_test.ts",
 ];

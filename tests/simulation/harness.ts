@@ -86,6 +86,11 @@ export function scenario(
   });
 }
 
+/** Declares a {@linkcode scenario} that CI leaves out, because it takes seconds of CPU time. */
+export function extendedScenario(...declaration: Parameters<typeof scenario>): void {
+  if (!isSample()) scenario(...declaration);
+}
+
 /** A wide-area network that loses and delays. */
 export const lossy: Partial<LinkConditions> = {
   delay: { kind: "exponential", minMs: 5, meanMs: 20 },

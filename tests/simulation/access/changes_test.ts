@@ -5,7 +5,7 @@ import { bulk, coordination, peers, requestIdKey } from "../../../core/mod.ts";
 import { codeOf, type Node } from "../../../mod.ts";
 import { driftMs } from "../../../plugins/communication/services/directory/policy_drift.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import {
   bytes,
   catalogs,
@@ -153,7 +153,7 @@ scenario("a withdrawn lock passes to the next node that waits", once, async (sim
   assert.ok(held.signal.aborted);
 });
 
-scenario("a host that becomes confined gets no further change", once, async (sim) => {
+extendedScenario("a host that becomes confined gets no further change", once, async (sim) => {
   const { node: hub } = await startHub(sim, {});
   await start(sim, "second", { plugins: {} });
   const device = await startDevice(sim);

@@ -11,7 +11,7 @@ import {
 } from "../../../mod.ts";
 import { clusterInstanceId } from "../../../plugins/data/sessions/history/cluster_instance.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { deviceRule, settings, start, startDevice, startHub } from "./site.ts";
 
 const once = { seeds: 1, runs: 1, stopNodes: false } as const;
@@ -108,35 +108,39 @@ scenario("a device keeps the idempotency keys of its own transactions", once, as
   await assert.rejects(put("other/1", 3), denied);
 });
 
-scenario("a confined host recovers a transaction whose caller has crashed", once, async (sim) => {
-  const local = defineTable("local", { state, shards: 1 });
-  const { node: hub } = await startHub(sim, confinedTo({ host: ["local"] }));
-  const device = await startDevice(sim);
-  await device.host(local).whenReady();
-  for (const verb of ["decide", "commit"]) {
-    const name = `before-${verb}`;
-    const office = await start(sim, name, { node: { type: "rhizomorph" } });
-    const reached = Promise.withResolvers<void>();
-    office.use((call, next) => {
-      if (!Array.isArray(call.input) || call.input[0] !== verb) return next();
-      reached.resolve();
-      return new Promise(() => {});
-    });
-    await sim.run(1000);
-    office.transaction(async (tx) => {
-      await tx.table(settings).put(verb, { n: 1 });
-      await tx.table(local).put(verb, { n: 1 });
-    }).catch(() => {});
-    await reached.promise;
-    sim.crash(name);
-    await sim.run(60_000);
-    const expected = verb === "commit" ? { n: 1 } : undefined;
-    assert.deepEqual(await hub.table(local).get(verb), expected);
-    assert.deepEqual(await hub.table(settings).get(verb), expected);
-  }
-  assert.deepEqual((await hub.get(coordination).read("mycnet.transactions")).entries, []);
-  assert.deepEqual(denials(sim).filter((it) => it.includes("mycnet.transactions")), []);
-});
+extendedScenario(
+  "a confined host recovers a transaction whose caller has crashed",
+  once,
+  async (sim) => {
+    const local = defineTable("local", { state, shards: 1 });
+    const { node: hub } = await startHub(sim, confinedTo({ host: ["local"] }));
+    const device = await startDevice(sim);
+    await device.host(local).whenReady();
+    for (const verb of ["decide", "commit"]) {
+      const name = `before-${verb}`;
+      const office = await start(sim, name, { node: { type: "rhizomorph" } });
+      const reached = Promise.withResolvers<void>();
+      office.use((call, next) => {
+        if (!Array.isArray(call.input) || call.input[0] !== verb) return next();
+        reached.resolve();
+        return new Promise(() => {});
+      });
+      await sim.run(1000);
+      office.transaction(async (tx) => {
+        await tx.table(settings).put(verb, { n: 1 });
+        await tx.table(local).put(verb, { n: 1 });
+      }).catch(() => {});
+      await reached.promise;
+      sim.crash(name);
+      await sim.run(60_000);
+      const expected = verb === "commit" ? { n: 1 } : undefined;
+      assert.deepEqual(await hub.table(local).get(verb), expected);
+      assert.deepEqual(await hub.table(settings).get(verb), expected);
+    }
+    assert.deepEqual((await hub.get(coordination).read("mycnet.transactions")).entries, []);
+    assert.deepEqual(denials(sim).filter((it) => it.includes("mycnet.transactions")), []);
+  },
+);
 
 scenario("a device does not keep trying to report a failover", once, async (sim) => {
   const clock = defineService("clock", {

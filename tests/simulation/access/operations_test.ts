@@ -9,7 +9,7 @@ import { codeOf } from "../../../mod.ts";
 import { policyConfig } from "../../../plugins/cluster/identity/policy_config.ts";
 import { frameAccess } from "../../../protocols/policy/frames.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import {
   bytes,
   catalogs,
@@ -388,36 +388,44 @@ Deno.test("every method of a node, kind of rule and frame type is covered", () =
   assert.deepEqual(Object.keys(frameAccess).sort(), frames.sort());
 });
 
-scenario("a confined device does exactly what is granted, through its link", once, async (sim) => {
-  const hub = await startHub(sim, policy);
-  const device = await startDevice(sim);
-  await sim.run(1000);
-  assert.deepEqual(await surprises({ sim, hub, device }, true), []);
-  assert.deepEqual(await admittedFrames(device), []);
-});
+extendedScenario(
+  "a confined device does exactly what is granted, through its link",
+  once,
+  async (sim) => {
+    const hub = await startHub(sim, policy);
+    const device = await startDevice(sim);
+    await sim.run(1000);
+    assert.deepEqual(await surprises({ sim, hub, device }, true), []);
+    assert.deepEqual(await admittedFrames(device), []);
+  },
+);
 
-scenario("a confined device does exactly what is granted, through a relay", once, async (sim) => {
-  const hub = await startHub(sim, policy);
-  await start(sim, "gate", { node: { type: "rhizomorph" }, plugins: { policy } as never });
-  const office = await start(sim, "office", { node: { type: "rhizomorph" } });
-  office.handle("custom.yes", () => bytes);
-  sim.network.machine("device");
-  sim.network.partition([["device"], ["hub", "office"]]);
-  const device = await startDevice(sim);
-  await sim.run(1000);
-  await device.get(peers).connect("relay://hub@gate");
-  assert.deepEqual(await surprises({ sim, hub, device }, true), []);
-  assert.deepEqual(await admittedFrames(device), []);
-  assert.deepEqual(
-    [...new Set(hub.node.get(peers).links().map(({ peer, info }) => `${peer.id}@${info.via}`))]
-      .filter((it) => it.startsWith("device")),
-    ["device@gate"],
-  );
-  await assert.rejects(
-    device.get(peers).connect("relay://office@gate"),
-    /add "relay": \["office"\]/,
-  );
-});
+extendedScenario(
+  "a confined device does exactly what is granted, through a relay",
+  once,
+  async (sim) => {
+    const hub = await startHub(sim, policy);
+    await start(sim, "gate", { node: { type: "rhizomorph" }, plugins: { policy } as never });
+    const office = await start(sim, "office", { node: { type: "rhizomorph" } });
+    office.handle("custom.yes", () => bytes);
+    sim.network.machine("device");
+    sim.network.partition([["device"], ["hub", "office"]]);
+    const device = await startDevice(sim);
+    await sim.run(1000);
+    await device.get(peers).connect("relay://hub@gate");
+    assert.deepEqual(await surprises({ sim, hub, device }, true), []);
+    assert.deepEqual(await admittedFrames(device), []);
+    assert.deepEqual(
+      [...new Set(hub.node.get(peers).links().map(({ peer, info }) => `${peer.id}@${info.via}`))]
+        .filter((it) => it.startsWith("device")),
+      ["device@gate"],
+    );
+    await assert.rejects(
+      device.get(peers).connect("relay://office@gate"),
+      /add "relay": \["office"\]/,
+    );
+  },
+);
 
 scenario("a device without the rule's tag keeps the defaults", once, async (sim) => {
   const hub = await startHub(sim, policyWithExtras);

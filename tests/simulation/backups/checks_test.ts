@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
 import { coordination, databases, replicationLog } from "../../../plugin.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { numbered, once } from "./fixture.ts";
 import { account, bonus, hostAccounts, Shop } from "./shop.ts";
@@ -144,7 +144,7 @@ scenario(
   },
 );
 
-scenario("overwrite gives up the shards of a host that is gone", once, async (sim) => {
+extendedScenario("overwrite gives up the shards of a host that is gone", once, async (sim) => {
   const shop = await Shop.start(sim, "abc", 1);
   const keys = numbered(20);
   for (const key of keys) await shop.node.session(account, key).add(1);

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import { defineSession } from "../../../mod.ts";
 import { ShardCopy } from "../../../plugins/data/shards/store/copy/shard_copy.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { account, accountParts, Bank, numbered, once, patient } from "./fixture.ts";
 
 const keysOf = (entries) => entries.map((it) => it.key);
@@ -55,25 +55,34 @@ scenario("a listing has states, sizes and times, and caches nothing", once, asyn
   await assert.rejects(bank.list({ prefx: "a" }), { code: "invalid_argument" });
 });
 
-scenario("each lasting key is listed once across failovers and moves", once, async (sim) => {
-  const bank = await Bank.start(sim, "abc");
-  const keys = numbered(3000);
-  await bank.fill(keys);
-  const [, b, c] = bank.hosts;
-  const faults = {
-    10: () => b.crash(),
-    150: () => b.start().then(() => sim.run(20_000)),
-    400: () => c.pause(8000),
-    1500: () => bank.add("d", "sclerotia").then(() => sim.run(20_000)),
-  };
-  const seen = [];
-  for await (const { key } of bank.node.sessions(account).list()) {
-    if (key.endsWith("new")) continue;
-    await faults[seen.push(key)]?.();
-    if (seen.length % 100 === 0) await bank.session(`${sim.random.pick(keys)}new`).add(1, patient);
-  }
-  assert.deepEqual(seen, keys);
-});
+extendedScenario(
+  "each lasting key is listed once across failovers and moves",
+  once,
+  async (sim) => {
+    const bank = await Bank.start(sim, "abc");
+    const keys = numbered(3000);
+    await bank.fill(keys);
+    const [, b, c] = bank.hosts;
+    const faults = {
+      10: () => b.crash(),
+      150: () => b.start().then(() => sim.run(20_000)),
+      400: () => c.pause(8000),
+      1500: () => bank.add("d", "sclerotia").then(() => sim.run(20_000)),
+    };
+    const seen = [];
+    for await (const { key } of bank.node.sessions(account).list()) {
+      if (key.endsWith("new")) continue;
+      await faults[seen.push(key)]?.();
+      if (seen.length % 100 === 0) {
+        await bank.session(`${sim.random.pick(keys)}new`).add(
+          1,
+          patient,
+        );
+      }
+    }
+    assert.deepEqual(seen, keys);
+  },
+);
 
 scenario("a listing sees a transaction that was just answered", once, async (sim) => {
   const bank = await Bank.start(sim, "abc");

@@ -5,7 +5,7 @@ import { defineQueue, defineWorkflow } from "../../../mod.ts";
 import { replicationLog } from "../../../plugin.ts";
 import { subscribeInput } from "../../../plugins/communication/gateways/http/sessions.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Bank, once } from "./fixture.ts";
 
 const mail = defineQueue("mail", { version: 1, input: z.int() });
@@ -81,19 +81,23 @@ async function lostCluster(sim: Simulation) {
 }
 
 for (const types of [undefined, ["account"]]) {
-  scenario(`numbers rise across two restores of ${types ?? "everything"}`, once, async (sim) => {
-    const { file, numbers } = await lostCluster(sim);
-    let before = numbers;
-    // The same file twice, so the last cluster cannot learn of the one before it.
-    for (const names of ["bcd", "e"]) {
-      const next = await start(sim, names);
-      await next.bank.restore(file, { types });
-      const now = await numbersOf(sim, next);
-      assertBeyond(now, before);
-      before = now;
-      for (const host of next.bank.hosts) host.crash();
-    }
-  });
+  extendedScenario(
+    `numbers rise across two restores of ${types ?? "everything"}`,
+    once,
+    async (sim) => {
+      const { file, numbers } = await lostCluster(sim);
+      let before = numbers;
+      // The same file twice, so the last cluster cannot learn of the one before it.
+      for (const names of ["bcd", "e"]) {
+        const next = await start(sim, names);
+        await next.bank.restore(file, { types });
+        const now = await numbersOf(sim, next);
+        assertBeyond(now, before);
+        before = now;
+        for (const host of next.bank.hosts) host.crash();
+      }
+    },
+  );
 }
 
 scenario("an old revision matches no restored key", once, async (sim) => {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { coordinationLimits } from "@mycnet/protocols/coordination";
 import { z } from "zod";
 import { adminRoutes } from "../../../core/contracts/admin.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { account, Shop } from "./shop.ts";
 
@@ -24,7 +24,7 @@ async function epochOf(node): Promise<number> {
   return lock.epoch;
 }
 
-scenario("a recovery on a member that missed a restore raises epochs", {
+extendedScenario("a recovery on a member that missed a restore raises epochs", {
   ...once,
   maxVirtualMs: 500_000,
   stopNodes: false,

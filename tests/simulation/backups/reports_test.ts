@@ -4,7 +4,7 @@ import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { account, accountParts, Bank, numbered, once } from "./fixture.ts";
 import { restartPlugins } from "../../harness/reload.ts";
 
@@ -68,7 +68,7 @@ scenario("stores larger than a transaction are restored", once, async (sim) => {
 });
 
 // https://github.com/pingcap/tidb/issues/41805
-scenario("large states change during a backup, and are restored", once, async (sim) => {
+extendedScenario("large states change during a backup, and are restored", once, async (sim) => {
   const bank = await Bank.start(sim, "a", withShards(1));
   const keys = numbered(20);
   for (const key of keys) await bank.session(key).note("x".repeat(1_040_000));
@@ -92,7 +92,7 @@ scenario("a node behind a link of 1 Mbit/s backs up and restores", once, async (
   assert.equal(await bank.node.sessions(account).count(), 8);
 });
 
-scenario("hosts that are linked at 2 Mbit/s back up and restore", once, async (sim) => {
+extendedScenario("hosts that are linked at 2 Mbit/s back up and restore", once, async (sim) => {
   const bank = await Bank.start(sim, "abc");
   const [notes, pages] = [noise(sim, 60_000), bank.node.store("pages", z.string())];
   for (const key of numbered(60)) {
@@ -106,22 +106,26 @@ scenario("hosts that are linked at 2 Mbit/s back up and restore", once, async (s
 });
 
 // https://github.com/cockroachdb/cockroach/issues/148088
-scenario("a restore that is cancelled at any moment serves on, or says so", once, async (sim) => {
-  const bank = await Bank.start(sim, "abc");
-  linkAll(sim, { delay: { kind: "constant", ms: 10 } });
-  await bank.fill(numbered(8));
-  const [file, before] = [await bank.backUp(), await bank.balances()];
-  const { restore } = bank.hosts[1].value.get(backups);
-  for (let ms = 0, isDone = false; !isDone; ms += 15) {
-    const cancelled = new AbortController();
-    const outcome = restore(() => file, { ...overwrite, signal: cancelled.signal })
-      .then(() => void (isDone = true), (error) => error.message);
-    await sim.run(ms);
-    cancelled.abort();
-    if (/was interrupted/.test(await outcome)) await bank.restore(file);
-    assert.deepEqual(await bank.balances(), before);
-  }
-});
+extendedScenario(
+  "a restore that is cancelled at any moment serves on, or says so",
+  once,
+  async (sim) => {
+    const bank = await Bank.start(sim, "abc");
+    linkAll(sim, { delay: { kind: "constant", ms: 10 } });
+    await bank.fill(numbered(8));
+    const [file, before] = [await bank.backUp(), await bank.balances()];
+    const { restore } = bank.hosts[1].value.get(backups);
+    for (let ms = 0, isDone = false; !isDone; ms += 15) {
+      const cancelled = new AbortController();
+      const outcome = restore(() => file, { ...overwrite, signal: cancelled.signal })
+        .then(() => void (isDone = true), (error) => error.message);
+      await sim.run(ms);
+      cancelled.abort();
+      if (/was interrupted/.test(await outcome)) await bank.restore(file);
+      assert.deepEqual(await bank.balances(), before);
+    }
+  },
+);
 
 // https://github.com/tikv/tikv/issues/19832
 scenario("a cancelled backup frees its lock and rows, even if unread", once, async (sim) => {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
 import { backups, transactions } from "../../../plugin.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { account, accountParts, Bank, numbered, once, patient } from "./fixture.ts";
 
@@ -13,39 +13,43 @@ const reasons = ({ hosts }: Bank) => hosts.flatMap((it) => it.value.health().rea
 const pay = ({ node }: Bank, idempotencyKey: string) =>
   node.transaction((tx) => tx.session(account, "bob").add(5), { idempotencyKey, ...patient });
 
-scenario("everything comes back in a cluster of another size and name", once, async (sim) => {
-  const old = await Bank.start(sim, "abc");
-  await old.fill(numbered(300));
-  await old.session("ada").add(10, { idempotencyKey: 'on"ce' });
-  for (let event = 1; event <= 300; event++) await old.session("ada").announce(event);
-  await old.session("ada").later({ method: "add", after: 120_000 });
-  await old.session("large").note("x".repeat(1_000_000));
-  await pay(old, "payment");
-  await prices(old).set("tea", 3);
-  await prices(old).set("offer", 2, { ttl: "2m" });
-  await flags(old).set("x/y", 1);
-  const [file, listed] = [await old.backUp(), await old.list()];
-  for (const host of old.hosts) host.crash();
+extendedScenario(
+  "everything comes back in a cluster of another size and name",
+  once,
+  async (sim) => {
+    const old = await Bank.start(sim, "abc");
+    await old.fill(numbered(300));
+    await old.session("ada").add(10, { idempotencyKey: 'on"ce' });
+    for (let event = 1; event <= 300; event++) await old.session("ada").announce(event);
+    await old.session("ada").later({ method: "add", after: 120_000 });
+    await old.session("large").note("x".repeat(1_000_000));
+    await pay(old, "payment");
+    await prices(old).set("tea", 3);
+    await prices(old).set("offer", 2, { ttl: "2m" });
+    await flags(old).set("x/y", 1);
+    const [file, listed] = [await old.backUp(), await old.list()];
+    for (const host of old.hosts) host.crash();
 
-  const definition = defineSession("account", { ...accountParts, shards: 7 });
-  const bank = await Bank.start(sim, "vwxy", { definition });
-  const { types, stores } = await bank.restore(file);
-  assert.deepEqual(types.map((it) => it.sessions), [303, 1]);
-  assert.deepEqual(stores, [{ name: "prices", keys: 2 }, { name: "a/flags", keys: 1 }]);
-  assert.deepEqual(await bank.list(), listed);
-  assert.equal(await bank.session("ada").add(10, { idempotencyKey: 'on"ce' }), 10);
-  assert.equal(await pay(bank, "payment"), 5);
-  for await (const event of bank.session("ada").subscribe({ after: 99 })) {
-    assert.deepEqual(event, { sequence: 100, value: 100 });
-    break;
-  }
-  assert.deepEqual([await prices(bank).get("offer"), await flags(bank).get("x/y")], [2, 1]);
-  assert.deepEqual(await bank.node.get(transactions).pending(), []);
-  await sim.run(130_000);
-  assert.equal(await bank.session("ada").add(0), 1010);
-  assert.deepEqual((await prices(bank).list()).map((it) => it.key), ["tea"]);
-  await assertHeals(sim, bank.hosts);
-});
+    const definition = defineSession("account", { ...accountParts, shards: 7 });
+    const bank = await Bank.start(sim, "vwxy", { definition });
+    const { types, stores } = await bank.restore(file);
+    assert.deepEqual(types.map((it) => it.sessions), [303, 1]);
+    assert.deepEqual(stores, [{ name: "prices", keys: 2 }, { name: "a/flags", keys: 1 }]);
+    assert.deepEqual(await bank.list(), listed);
+    assert.equal(await bank.session("ada").add(10, { idempotencyKey: 'on"ce' }), 10);
+    assert.equal(await pay(bank, "payment"), 5);
+    for await (const event of bank.session("ada").subscribe({ after: 99 })) {
+      assert.deepEqual(event, { sequence: 100, value: 100 });
+      break;
+    }
+    assert.deepEqual([await prices(bank).get("offer"), await flags(bank).get("x/y")], [2, 1]);
+    assert.deepEqual(await bank.node.get(transactions).pending(), []);
+    await sim.run(130_000);
+    assert.equal(await bank.session("ada").add(0), 1010);
+    assert.deepEqual((await prices(bank).list()).map((it) => it.key), ["tea"]);
+    await assertHeals(sim, bank.hosts);
+  },
+);
 
 scenario(
   "data is replaced only with overwrite, and only in the selected part",
@@ -94,35 +98,39 @@ scenario(
   },
 );
 
-scenario("an interrupted restore serves nothing, and can be run again", once, async (sim) => {
-  const old = await Bank.start(sim, "a");
-  await old.fill(numbered(2000));
-  await prices(old).set("tea", 3);
-  const [file, another] = [await old.backUp(), await old.backUp()];
-  const bank = await Bank.start(sim, "xyz");
-  let loaded = 0;
-  bank.restore(file, { onProgress: (done) => loaded = done }).catch(() => {});
-  await sim.until(() => loaded > 0);
-  for (const host of bank.hosts) host.crash();
-  for (const host of bank.hosts) await host.start();
-  await sim.run(20_000);
-  await assert.rejects(bank.session("k00001").add(1), /is being restored/);
-  await assert.rejects(bank.list({ timeout: "1s" }), /is being restored/);
-  await assert.rejects(prices(bank).get("tea"), /are being restored/);
-  await assert.rejects(bank.backUp(), /restore was interrupted/);
-  await assert.rejects(bank.restore(another), { code: "conflict" });
-  const oneKey = { types: ["account"], key: "k00001" };
-  await assert.rejects(bank.restore(file, oneKey), /restore was interrupted/);
-  await assert.rejects(bank.hosts[0].value.get(backups).unpause(), /restore was interrupted/);
-  assert.match(reasons(bank), /run it again/);
-  const waiting = bank.session("k01999").add(0, patient);
-  await bank.restore(file);
-  assert.equal(await waiting, 1);
-  assert.deepEqual(await bank.list(), await old.list());
-  await assertHeals(sim, bank.hosts);
-});
+extendedScenario(
+  "an interrupted restore serves nothing, and can be run again",
+  once,
+  async (sim) => {
+    const old = await Bank.start(sim, "a");
+    await old.fill(numbered(2000));
+    await prices(old).set("tea", 3);
+    const [file, another] = [await old.backUp(), await old.backUp()];
+    const bank = await Bank.start(sim, "xyz");
+    let loaded = 0;
+    bank.restore(file, { onProgress: (done) => loaded = done }).catch(() => {});
+    await sim.until(() => loaded > 0);
+    for (const host of bank.hosts) host.crash();
+    for (const host of bank.hosts) await host.start();
+    await sim.run(20_000);
+    await assert.rejects(bank.session("k00001").add(1), /is being restored/);
+    await assert.rejects(bank.list({ timeout: "1s" }), /is being restored/);
+    await assert.rejects(prices(bank).get("tea"), /are being restored/);
+    await assert.rejects(bank.backUp(), /restore was interrupted/);
+    await assert.rejects(bank.restore(another), { code: "conflict" });
+    const oneKey = { types: ["account"], key: "k00001" };
+    await assert.rejects(bank.restore(file, oneKey), /restore was interrupted/);
+    await assert.rejects(bank.hosts[0].value.get(backups).unpause(), /restore was interrupted/);
+    assert.match(reasons(bank), /run it again/);
+    const waiting = bank.session("k01999").add(0, patient);
+    await bank.restore(file);
+    assert.equal(await waiting, 1);
+    assert.deepEqual(await bank.list(), await old.list());
+    await assertHeals(sim, bank.hosts);
+  },
+);
 
-scenario(
+extendedScenario(
   "a restore loses no write, whenever a node crashes",
   { ...once, seeds: 10 },
   async (sim) => {
@@ -163,7 +171,7 @@ scenario(
   },
 );
 
-scenario("a paused restore fires nothing until it is unpaused", once, async (sim) => {
+extendedScenario("a paused restore fires nothing until it is unpaused", once, async (sim) => {
   let runs = 0;
   const setUp = (node) => node.cron("mail", "* * * * *", () => runs++);
   const old = await Bank.start(sim, "a", { setUp });

@@ -8,7 +8,7 @@ import { coordination } from "../../../core/contracts/coordination.ts";
 import { checkLinearizability, History, type SequentialModel } from "../../../testing.ts";
 import { coordinationService } from "../../../plugins/cluster/coordination/raft/service.ts";
 import { sampled } from "../../harness/seeds.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 /** Full nodes `a`, `b` ..., of which the first founds the group; resolves when all that should vote do. */
 async function group(sim: Simulation, size: number): Promise<SimNode<Node>[]> {
@@ -64,7 +64,7 @@ async function trouble(sim: Simulation, nodes: readonly SimNode<Node>[], times: 
   }
 }
 
-scenario(
+extendedScenario(
   "a lock is held by one node at a time, with rising epochs, whatever dies or is cut off",
   { seeds: 4, maxVirtualMs: 900_000 },
   async (sim) => {
@@ -105,7 +105,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "what was written stays, and is written once, while the nodes that decide die one after another",
   { seeds: 4, maxVirtualMs: 900_000 },
   async (sim) => {
@@ -155,7 +155,7 @@ const cell: SequentialModel<number, Asked, number> = {
   },
 };
 
-scenario(
+extendedScenario(
   "what clients see of a store could come from a single node that never fails",
   { seeds: 2, maxVirtualMs: 900_000 },
   async (sim) => {
@@ -214,7 +214,7 @@ const desk = defineService("desk", {
   methods: { sell: { input: z.void(), output: z.string() } },
 });
 
-scenario(
+extendedScenario(
   "a side without a majority knows it within a lease, and serves nothing that needs one",
   { seeds: 3, maxVirtualMs: 300_000 },
   async (sim) => {
@@ -253,7 +253,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "a node may write more at once than the group takes, and read more than fits a message",
   { seeds: 1 },
   async (sim) => {
@@ -371,7 +371,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "a member that was replaced while it was away has its place among the others when it is back",
   { seeds: 2, maxVirtualMs: 900_000 },
   async (sim) => {
@@ -433,7 +433,7 @@ scenario(
 );
 
 for (const size of [3, 4, 5]) {
-  scenario(
+  extendedScenario(
     `in every partition of ${size} nodes the side with most voters alone writes, and all agree after it`,
     { seeds: 1, maxVirtualMs: 3_600_000 },
     async (sim) => {

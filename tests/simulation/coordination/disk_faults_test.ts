@@ -6,7 +6,7 @@ import type { Node } from "../../../mod.ts";
 import { type SimNode, simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { cluster, once } from "./fixture.ts";
 import { damage, type DiskFault, diskFaults, raftFiles, storeOf } from "./damage.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const timeout = "60s";
 const numbers = (node: SimNode<Node>) => node.value.store("numbers", z.int());
@@ -79,7 +79,7 @@ Deno.test("a member that carries on with a shortened log is caught losing a writ
   );
 });
 
-scenario(
+extendedScenario(
   "a damaged member waits for an absent voter, says why, and keeps its files",
   once,
   async (sim) => {

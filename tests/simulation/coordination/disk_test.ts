@@ -6,7 +6,7 @@ import { type SimNode, simulatedNode, type Simulation } from "../../../simulatio
 import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { store } from "../../../core/contracts/store.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 /** Three that decide, and how many of them may be lost. */
 async function three(sim: Simulation) {
@@ -52,7 +52,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "a group goes on while the disk of one member is full or fails, and has it back afterwards",
   { seeds: 1, maxVirtualMs: 900_000 },
   async (sim) => {

@@ -5,7 +5,7 @@ import { coordination } from "../../../core/contracts/coordination.ts";
 import type { Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { cluster } from "./fixture.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1, maxVirtualMs: 600_000 } as const;
 const seeds = [..."abc"].map((it) => `${it}:7000`);
@@ -75,15 +75,19 @@ scenario("the leader's policy applies to the origin of a forwarded request", onc
   await assert.rejects(numbers(c).set("x", 2), { code: "permission_denied" });
 });
 
-scenario("a member that restarts alone names the voters that it lacks", once, async (sim) => {
-  const [, a, b, c] = await cluster(sim);
-  await sim.run(1000);
-  for (const node of [a, b, c]) node.crash();
-  await c.start();
-  await sim.run(15_000);
-  const { voters } = await c.value.get(coordination).status();
-  assert.deepEqual(voters.toSorted(), ["a", "b", "c"]);
-  assert.match(c.value.health().reasons.join(), /cannot reach the voters a, b/);
-  await a.start();
-  await sim.until(() => !/voters/.test(c.value.health().reasons.join()), 30_000);
-});
+extendedScenario(
+  "a member that restarts alone names the voters that it lacks",
+  once,
+  async (sim) => {
+    const [, a, b, c] = await cluster(sim);
+    await sim.run(1000);
+    for (const node of [a, b, c]) node.crash();
+    await c.start();
+    await sim.run(15_000);
+    const { voters } = await c.value.get(coordination).status();
+    assert.deepEqual(voters.toSorted(), ["a", "b", "c"]);
+    assert.match(c.value.health().reasons.join(), /cannot reach the voters a, b/);
+    await a.start();
+    await sim.until(() => !/voters/.test(c.value.health().reasons.join()), 30_000);
+  },
+);

@@ -8,7 +8,7 @@ import { defineService, type Node } from "../../../mod.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { coordinationService } from "../../../plugins/cluster/coordination/raft/service.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { restartPlugins } from "../../harness/reload.ts";
 
 const once = { seeds: 1, maxVirtualMs: 3_600_000 };
@@ -172,18 +172,22 @@ scenario(
   },
 );
 
-scenario("writes that fail while no session can be opened are not kept", once, async (sim) => {
-  const { value: node } = await client(sim, "b");
-  const errors: WeakRef<Error>[] = [];
-  for (let i = 0; i < 20; i++) {
-    node.store("s", z.int()).set("x", 1).catch((error) => void errors.push(new WeakRef(error)));
-  }
-  await sim.run(20_000);
-  assert.equal(errors.length, 20);
-  setFlagsFromString("--expose-gc");
-  runInNewContext("gc")();
-  assert.ok(errors.filter((it) => it.deref()).length < 10);
-});
+extendedScenario(
+  "writes that fail while no session can be opened are not kept",
+  once,
+  async (sim) => {
+    const { value: node } = await client(sim, "b");
+    const errors: WeakRef<Error>[] = [];
+    for (let i = 0; i < 20; i++) {
+      node.store("s", z.int()).set("x", 1).catch((error) => void errors.push(new WeakRef(error)));
+    }
+    await sim.run(20_000);
+    assert.equal(errors.length, 20);
+    setFlagsFromString("--expose-gc");
+    runInNewContext("gc")();
+    assert.ok(errors.filter((it) => it.deref()).length < 10);
+  },
+);
 
 scenario("the runtime's own tables are written by those who keep them", once, async (sim) => {
   await founder(sim);

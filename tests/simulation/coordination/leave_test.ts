@@ -5,7 +5,7 @@ import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts"
 import { coordination } from "../../../core/contracts/coordination.ts";
 import type { Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1, maxVirtualMs: 600_000 } as const;
 const seeds = [..."abcd"].map((it) => `${it}:7000`);
@@ -42,7 +42,7 @@ async function askToLeave(node: SimNode<Node>, id: string, force = false): Promi
   await answer.promise;
 }
 
-scenario("all voters are replaced, and the group shrinks to one", once, async (sim) => {
+extendedScenario("all voters are replaced, and the group shrinks to one", once, async (sim) => {
   const nodes = await cluster(sim, "abc");
   for (const name of "def") {
     nodes.push(await start(sim, name));

@@ -5,7 +5,7 @@ import { coordination } from "../../../core/contracts/coordination.ts";
 import type { Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { copyFolder, putFolderBack } from "../folder_copy.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { raftFiles, storeOf } from "./damage.ts";
 import { changeGroup, cluster, once } from "./fixture.ts";
 
@@ -44,25 +44,29 @@ const absences = {
 };
 
 for (const [absence, takeAway] of Object.entries(absences)) {
-  scenario(`a member that ${absence} keeps the write that a majority loses`, once, async (sim) => {
-    const { a, b, c } = await fork(sim, (b) => takeAway(sim, b));
-    if (b.state !== "running") await b.start();
-    await sim.until(() => contradicted.test(reasons(b)), 30_000);
-    await sim.until(() => /voters do not answer \("b"\)/.test(reasons(a) + reasons(c)), 30_000);
+  extendedScenario(
+    `a member that ${absence} keeps the write that a majority loses`,
+    once,
+    async (sim) => {
+      const { a, b, c } = await fork(sim, (b) => takeAway(sim, b));
+      if (b.state !== "running") await b.start();
+      await sim.until(() => contradicted.test(reasons(b)), 30_000);
+      await sim.until(() => /voters do not answer \("b"\)/.test(reasons(a) + reasons(c)), 30_000);
 
-    // It stays stopped after a restart, also while no leader contradicts it.
-    a.crash();
-    await sim.restart("b");
-    const files = await raftFiles(b);
-    await assert.rejects(orders(c).set("oil", "open"), { code: /no_quorum|lease_lost/ });
-    assert.match(reasons(b), contradicted);
-    assert.deepEqual(await raftFiles(b), files);
+      // It stays stopped after a restart, also while no leader contradicts it.
+      a.crash();
+      await sim.restart("b");
+      const files = await raftFiles(b);
+      await assert.rejects(orders(c).set("oil", "open"), { code: /no_quorum|lease_lost/ });
+      assert.match(reasons(b), contradicted);
+      assert.deepEqual(await raftFiles(b), files);
 
-    await a.start();
-    await changeGroup(b.value, "recover");
-    await untilHealthy(sim, [a, b, c]);
-    assert.equal(await orders(a).get("tea", { timeout }), "paid");
-  });
+      await a.start();
+      await changeGroup(b.value, "recover");
+      await untilHealthy(sim, [a, b, c]);
+      assert.equal(await orders(a).get("tea", { timeout }), "paid");
+    },
+  );
 }
 
 scenario("a recovery on the majority's side takes the stopped member back", once, async (sim) => {

@@ -8,7 +8,7 @@ import { store } from "../../../core/contracts/store.ts";
 import { cronRecords } from "../../../plugins/shared/coordination/cron_records.ts";
 import type { Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const once = { seeds: 1, maxVirtualMs: 600_000 };
 
@@ -51,7 +51,7 @@ async function state(node: SimNode<Node>, body?: ArrayBuffer): Promise<ArrayBuff
   return await (await answer.promise).arrayBuffer();
 }
 
-scenario("of a burst of updates of one key none fails", once, async (sim) => {
+extendedScenario("of a burst of updates of one key none fails", once, async (sim) => {
   const nodes = await three(sim);
   const add = (_: unknown, i: number) => numbers(nodes[i % 3]).update("x", (it = 0) => it + 1);
   await Promise.all(Array.from({ length: 150 }, add));

@@ -6,7 +6,7 @@ import { takeLock } from "../../../plugins/shared/coordination/locks.ts";
 import { GroupClient } from "../../../plugins/cluster/coordination/raft/client.ts";
 import { coordinationService } from "../../../plugins/cluster/coordination/raft/service.ts";
 import { cluster, once, watched, write } from "./fixture.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 scenario("a large value crosses a thin line both ways, and costs no lock", once, async (sim) => {
   const [user] = await cluster(sim, "a");
@@ -135,7 +135,7 @@ scenario("a watch that is not read holds up no other, and begins anew", once, as
   assert.equal((await unread.next()).value.kind, "view");
 });
 
-scenario("watches that come and go are each told every change once", once, async (sim) => {
+extendedScenario("watches that come and go are each told every change once", once, async (sim) => {
   const [user, a, b] = await cluster(sim);
   const written: number[][] = [[], [], []];
   const watches = Array.from({ length: 40 }, async (_, i) => {

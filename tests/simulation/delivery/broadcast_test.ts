@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import type { Node } from "../../../mod.ts";
 import { peers } from "../../../core/mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1, stopNodes: false } as const;
 const guaranteed = { reliability: "guaranteed" } as const;
@@ -99,7 +99,7 @@ scenario("a guaranteed broadcast waits for a client that stays connected", once,
 
 for (const absence of ["the sender restarts", "two hours pass"]) {
   const options = { ...once, maxVirtualMs: 3 * 3_600_000 };
-  scenario(
+  extendedScenario(
     `a guaranteed broadcast remembers who has left when ${absence}`,
     options,
     async (sim) => {

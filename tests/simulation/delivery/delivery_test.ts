@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { codeOf, type Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { lossy, scenario } from "../harness.ts";
+import { extendedScenario, lossy, scenario } from "../harness.ts";
 
 const encode = (number: number) => new TextEncoder().encode(`${number}`);
 const decode = (bytes: Uint8Array) => Number(new TextDecoder().decode(bytes));
@@ -151,7 +151,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "guaranteed messages survive whatever happens: done once and in order where they are done in their transaction",
   { seeds: 8, network: lossy },
   async (sim) => {

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { type Node, type NodeOptions } from "../../../mod.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1, stopNodes: false, maxVirtualMs: 4 * 3_600_000 } as const;
 const guaranteed = { reliability: "guaranteed" } as const;
@@ -88,19 +88,23 @@ for (const first of ["a", "b"]) {
   );
 }
 
-scenario("a restarted worker's first broadcast waits for stopped nodes", once, async (sim) => {
-  const { got } = await receivers(sim, gossip);
-  const sender = await sim.node("sender", running("rhizomorph", gossip, () => {}));
-  await sim.node("full", running("sclerotia", gossip, () => {}));
-  await sim.run(10_000);
-  for (const name of ["b", "full", "sender"]) await sim.stop(name);
-  await sim.run(3_600_000);
-  await sender.start();
-  const result = await sender.value.broadcast("custom.note", Uint8Array.of(1), guaranteed);
-  assert.deepEqual(result, { sent: 3, failed: [] });
-  await sim.restart("b");
-  await sim.until(() => got.b.length === 1);
-});
+extendedScenario(
+  "a restarted worker's first broadcast waits for stopped nodes",
+  once,
+  async (sim) => {
+    const { got } = await receivers(sim, gossip);
+    const sender = await sim.node("sender", running("rhizomorph", gossip, () => {}));
+    await sim.node("full", running("sclerotia", gossip, () => {}));
+    await sim.run(10_000);
+    for (const name of ["b", "full", "sender"]) await sim.stop(name);
+    await sim.run(3_600_000);
+    await sender.start();
+    const result = await sender.value.broadcast("custom.note", Uint8Array.of(1), guaranteed);
+    assert.deepEqual(result, { sent: 3, failed: [] });
+    await sim.restart("b");
+    await sim.until(() => got.b.length === 1);
+  },
+);
 
 scenario(
   "a new member's first event and query reach all",

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
 import { EngineRunner } from "../../../plugins/data/shards/engines/engine_runner.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Cluster, once, queueOf } from "../queues/fixture.ts";
 import plugin, { addInHandler, sortedSets } from "./sorted_sets.ts";
 
@@ -46,7 +46,7 @@ async function assertFilled(node): Promise<void> {
   assert.equal(counts.reduce((sum, it) => sum + it), 2 * sets.length);
 }
 
-scenario("an engine's rows survive the loss of each host in turn", once, async (sim) => {
+extendedScenario("an engine's rows survive the loss of each host in turn", once, async (sim) => {
   const { hosts } = await start(sim, "abc");
   await fill(hosts[0].value);
   for (const [at, host] of hosts.entries()) {
@@ -67,7 +67,7 @@ scenario("an engine is backed up, and restored into another cluster", once, asyn
   await assert.rejects(node.get(backups).restore(() => file), { code: "already_exists" });
 });
 
-scenario(
+extendedScenario(
   "the outbox reaches an engine once for each commit",
   { ...once, seeds: 10 },
   async (sim) => {

@@ -3,14 +3,14 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineWorkflow } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Cluster, once, order, queueOf } from "../queues/fixture.ts";
 
 const jobs = queueOf();
 const double = defineWorkflow("double", { version: 1, input: z.int(), output: z.int() });
 const patient = { timeout: "120s" };
 
-scenario("jobs and runs survive a crash on nodes without sessions", once, async (sim) => {
+extendedScenario("jobs and runs survive a crash on nodes without sessions", once, async (sim) => {
   const program = (node) => node.host(double, (input, run) => run.step("it", () => 2 * input));
   const cluster = await Cluster.start(sim, "abc", program, { sessions: false });
   const { node } = cluster;

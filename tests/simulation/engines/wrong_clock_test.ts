@@ -2,14 +2,14 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineQueue, defineWorkflow } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Cluster, once } from "../queues/fixture.ts";
 
 const numbers = Array.from({ length: 12 }, (_, at) => at);
 const queues = numbers.map((it) => defineQueue(`mails${it}`, { version: 1, input: z.null() }));
 const trial = defineWorkflow("trial", { version: 1, shards: 6, input: z.boolean() });
 
-scenario("one wrong clock starts no delayed work, and deletes none", once, async (sim) => {
+extendedScenario("one wrong clock starts no delayed work, and deletes none", once, async (sim) => {
   const cluster = await Cluster.start(sim, "abc", (node) => {
     for (const queue of queues) node.work(queue, () => {});
     node.host(trial, (sleeps, run) => sleeps ? run.sleep("wait", "7d") : Promise.resolve());

@@ -5,7 +5,7 @@ import { defineQueue, defineTable, defineTopic } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { asClient } from "../../../testing.ts";
 import { restartPlugins } from "../../harness/reload.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once, sleep } from "../workflows/fixture.ts";
 
 const state = z.object({ owner: z.string(), text: z.string() });
@@ -77,36 +77,40 @@ scenario(
   },
 );
 
-scenario("a node's watches outlast the loss of any host, and a reload", once, async (sim) => {
-  const hosts = await start(sim, ["a", "b", "c"]);
-  await Promise.all(hosts.map((it) => it.value.host(notes).whenReady()));
-  const plugins = { static: { seeds: ["a:7000", "b:7000"] }, raft: {} };
-  const { value: worker } = await sim.node(
-    "w",
-    simulatedNode({ node: { type: "rhizomorph" }, plugins }),
-  );
-  await sim.run(10_000);
-  await worker.queue(renders).add("ada", { id: "j" });
-  const record = follow(worker.table(notes).watch("n"), (it) => it?.text);
-  const job = follow(worker.queue(renders).watch("j"), (it) => it.state);
-  const write = async (text: string) => {
-    await worker.table(notes).put("n", { owner: "ada", text }, { timeout: "1m" });
-    await sim.run(2000);
-    assert.equal(record.items.at(-1), text);
-  };
-  for (const host of hosts) {
-    host.crash({ connections: "silent" });
-    await write(host.name);
-    await host.start();
-    host.value.host(notes);
-    await sim.run(30_000);
-  }
-  await sim.track("reload", restartPlugins(worker));
-  await write("reloaded");
-  await worker.queue(renders).cancel("j");
-  await sim.run(200);
-  assert.deepEqual([...new Set(job.items), job.end], ["waiting", "cancelled", "done"]);
-});
+extendedScenario(
+  "a node's watches outlast the loss of any host, and a reload",
+  once,
+  async (sim) => {
+    const hosts = await start(sim, ["a", "b", "c"]);
+    await Promise.all(hosts.map((it) => it.value.host(notes).whenReady()));
+    const plugins = { static: { seeds: ["a:7000", "b:7000"] }, raft: {} };
+    const { value: worker } = await sim.node(
+      "w",
+      simulatedNode({ node: { type: "rhizomorph" }, plugins }),
+    );
+    await sim.run(10_000);
+    await worker.queue(renders).add("ada", { id: "j" });
+    const record = follow(worker.table(notes).watch("n"), (it) => it?.text);
+    const job = follow(worker.queue(renders).watch("j"), (it) => it.state);
+    const write = async (text: string) => {
+      await worker.table(notes).put("n", { owner: "ada", text }, { timeout: "1m" });
+      await sim.run(2000);
+      assert.equal(record.items.at(-1), text);
+    };
+    for (const host of hosts) {
+      host.crash({ connections: "silent" });
+      await write(host.name);
+      await host.start();
+      host.value.host(notes);
+      await sim.run(30_000);
+    }
+    await sim.track("reload", restartPlugins(worker));
+    await write("reloaded");
+    await worker.queue(renders).cancel("j");
+    await sim.run(200);
+    assert.deepEqual([...new Set(job.items), job.end], ["waiting", "cancelled", "done"]);
+  },
+);
 
 scenario("a client's watch is authorized as `get`, for each value", once, async (sim) => {
   const [{ value: node }] = await start(sim);

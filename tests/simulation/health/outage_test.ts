@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineTable, type HealthReport, type Node } from "../../../mod.ts";
 import { capability, definePlugin, healthSources } from "../../../plugin.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { clusterHealth, gauge, once, startNodes } from "./fixture.ts";
 
 const users = defineTable("user", { state: z.object({ name: z.string() }), shards: 2 });
@@ -22,23 +22,27 @@ async function assertNoOutage(node: Node): Promise<void> {
   assert.equal(await gauge(node, "mycnet_writes_refused"), 0);
 }
 
-scenario("a lost quorum is an outage on every node, until it is back", once, async (sim) => {
-  const [a, b, c, worker] = await startNodes(sim, "abcw");
-  b.crash();
-  c.crash();
-  await sim.run(30_000);
-  await assertOutage(a.value, /cannot reach the voters/);
-  await assertOutage(worker.value, /cannot reach the voters/);
-  assert.equal(await gauge(a.value, "mycnet_writes_refused"), 1);
-  a.crash();
-  await sim.run(60_000);
-  await assertOutage(worker.value, /no full node/);
-  for (const it of [a, b, c]) await sim.restart(it.name);
-  await sim.run(60_000);
-  for (const it of [a, worker]) await assertNoOutage(it.value);
-});
+extendedScenario(
+  "a lost quorum is an outage on every node, until it is back",
+  once,
+  async (sim) => {
+    const [a, b, c, worker] = await startNodes(sim, "abcw");
+    b.crash();
+    c.crash();
+    await sim.run(30_000);
+    await assertOutage(a.value, /cannot reach the voters/);
+    await assertOutage(worker.value, /cannot reach the voters/);
+    assert.equal(await gauge(a.value, "mycnet_writes_refused"), 1);
+    a.crash();
+    await sim.run(60_000);
+    await assertOutage(worker.value, /no full node/);
+    for (const it of [a, b, c]) await sim.restart(it.name);
+    await sim.run(60_000);
+    for (const it of [a, worker]) await assertNoOutage(it.value);
+  },
+);
 
-scenario("restarts and crashes of one node at a time are no outage", once, async (sim) => {
+extendedScenario("restarts and crashes of one node at a time are no outage", once, async (sim) => {
   const nodes = await startNodes(sim, "abc");
   for (const it of nodes) it.value.host(users);
   await sim.run(10_000);
@@ -119,7 +123,7 @@ scenario("a plugin's own check is exported and logged, and can be an outage", on
 });
 
 for (const [ids, kind] of [["abc", "table"], ["abc", "store"], ["a", "store"]]) {
-  scenario(`full disks on ${ids} are an outage for a ${kind}`, once, async (sim) => {
+  extendedScenario(`full disks on ${ids} are an outage for a ${kind}`, once, async (sim) => {
     const seeds = [...ids].map((it) => `${it}:7000`);
     const nodes = await startNodes(sim, ids, { static: { seeds } });
     const { value: node } = nodes[0];
@@ -146,7 +150,7 @@ for (const [ids, kind] of [["abc", "table"], ["abc", "store"], ["a", "store"]]) 
   });
 }
 
-scenario("full disks on the followers are an outage, but one is not", once, async (sim) => {
+extendedScenario("full disks on the followers are an outage, but one is not", once, async (sim) => {
   const nodes = await startNodes(sim, "abc");
   const [a, b, c] = nodes;
   const store = a.value.store("names", z.string());

@@ -1,7 +1,7 @@
 // A wrong clock is named on its own node, and schedules survive it.
 import assert from "node:assert/strict";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { gauge, once, startNodes } from "./fixture.ts";
 
 const minuteMs = 60_000;
@@ -44,26 +44,30 @@ scenario("two nodes whose clocks differ name each other", once, async (sim) => {
   assert.match(b.value.health().reasons.join(), /ahead of the time on "a"; too few nodes/);
 });
 
-scenario("a job keeps its schedule while one clock is ahead, and afterwards", once, async (sim) => {
-  const nodes = await startNodes(sim, "abc");
-  const times: number[] = [];
-  for (const { value } of nodes) {
-    value.cron("tidy", "* * * * *", ({ at }) => void times.push(at.getTime()));
-  }
-  await sim.run(minuteMs);
-  for (const stepMs of [50 * minuteMs, -50 * minuteMs]) {
-    sim.clock("c").step(stepMs);
-    await sim.run(2 * minuteMs);
-    const before = times.length;
-    await sim.run(3 * minuteMs);
-    assert.equal(times.length - before, 3);
-    assert.deepEqual(nodes[0].value.health().reasons, []);
-  }
-  assert.equal(new Set(times).size, times.length);
-  assert.deepEqual(nodes[2].value.health().reasons, []);
-});
+extendedScenario(
+  "a job keeps its schedule while one clock is ahead, and afterwards",
+  once,
+  async (sim) => {
+    const nodes = await startNodes(sim, "abc");
+    const times: number[] = [];
+    for (const { value } of nodes) {
+      value.cron("tidy", "* * * * *", ({ at }) => void times.push(at.getTime()));
+    }
+    await sim.run(minuteMs);
+    for (const stepMs of [50 * minuteMs, -50 * minuteMs]) {
+      sim.clock("c").step(stepMs);
+      await sim.run(2 * minuteMs);
+      const before = times.length;
+      await sim.run(3 * minuteMs);
+      assert.equal(times.length - before, 3);
+      assert.deepEqual(nodes[0].value.health().reasons, []);
+    }
+    assert.equal(new Set(times).size, times.length);
+    assert.deepEqual(nodes[2].value.health().reasons, []);
+  },
+);
 
-scenario("a job goes on once all clocks are set back", once, async (sim) => {
+extendedScenario("a job goes on once all clocks are set back", once, async (sim) => {
   const nodes = await startNodes(sim, "abc");
   let runs = 0;
   for (const { value, clock } of nodes) {
@@ -88,35 +92,43 @@ function rewinds(sim: Simulation): number {
   return sim.logs.filter((it) => it.message.includes("schedule was set back")).length;
 }
 
-scenario("a slow link neither hides a wrong clock nor looks like one", once, async (sim) => {
-  const [, , , worker] = await startNodes(sim, "abcw");
-  const reasons = () => worker.value.health().reasons.filter((it) => it.includes("clock"));
-  const times: number[] = [];
-  worker.value.cron("tidy", "* * * * *", { idempotent: true }, ({ at }) => {
-    times.push(at.getTime());
-  });
-  delayWorker(sim, 1100);
-  worker.clock.step(9000);
-  await sim.run(2 * minuteMs);
-  assert.deepEqual(reasons(), []);
-  worker.clock.step(-3 * minuteMs);
-  await sim.run(4 * minuteMs);
-  assert.match(reasons().join(), /this node's clock is 1\d\d s behind/);
-  assert.equal(new Set(times).size, times.length);
-  assert.equal(rewinds(sim), 0);
-});
+extendedScenario(
+  "a slow link neither hides a wrong clock nor looks like one",
+  once,
+  async (sim) => {
+    const [, , , worker] = await startNodes(sim, "abcw");
+    const reasons = () => worker.value.health().reasons.filter((it) => it.includes("clock"));
+    const times: number[] = [];
+    worker.value.cron("tidy", "* * * * *", { idempotent: true }, ({ at }) => {
+      times.push(at.getTime());
+    });
+    delayWorker(sim, 1100);
+    worker.clock.step(9000);
+    await sim.run(2 * minuteMs);
+    assert.deepEqual(reasons(), []);
+    worker.clock.step(-3 * minuteMs);
+    await sim.run(4 * minuteMs);
+    assert.match(reasons().join(), /this node's clock is 1\d\d s behind/);
+    assert.equal(new Set(times).size, times.length);
+    assert.equal(rewinds(sim), 0);
+  },
+);
 
-scenario("a client's wrong clock that moves a job's schedule is reported", once, async (sim) => {
-  const [a] = await startNodes(sim, "abc");
-  const plugins = { raft: true, static: { seeds: ["a:7000"] } };
-  const client = await sim.node("x", simulatedNode({ node: { type: "hyphae" }, plugins }));
-  for (const it of [a, client]) it.value.cron("tidy", "* * * * *", () => {});
-  await sim.run(minuteMs);
-  client.clock.step(10 * minuteMs);
-  await sim.run(4.5 * minuteMs);
-  assert.match(a.value.health().reasons.join(), /"tidy" .* clock is ahead .* run was on x/);
-  assert.equal(rewinds(sim), 1);
-  client.clock.step(-10 * minuteMs);
-  await sim.run(2 * minuteMs);
-  for (const it of [a, client]) assert.deepEqual(it.value.health().reasons, []);
-});
+extendedScenario(
+  "a client's wrong clock that moves a job's schedule is reported",
+  once,
+  async (sim) => {
+    const [a] = await startNodes(sim, "abc");
+    const plugins = { raft: true, static: { seeds: ["a:7000"] } };
+    const client = await sim.node("x", simulatedNode({ node: { type: "hyphae" }, plugins }));
+    for (const it of [a, client]) it.value.cron("tidy", "* * * * *", () => {});
+    await sim.run(minuteMs);
+    client.clock.step(10 * minuteMs);
+    await sim.run(4.5 * minuteMs);
+    assert.match(a.value.health().reasons.join(), /"tidy" .* clock is ahead .* run was on x/);
+    assert.equal(rewinds(sim), 1);
+    client.clock.step(-10 * minuteMs);
+    await sim.run(2 * minuteMs);
+    for (const it of [a, client]) assert.deepEqual(it.value.health().reasons, []);
+  },
+);

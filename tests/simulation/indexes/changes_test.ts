@@ -1,14 +1,14 @@
 // Indexes that are added, changed, rolled back, dropped and restored while the cluster runs.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { byEmail, byOwner, byTag, item, Items, keyOf, keysOf, once } from "./fixture.ts";
 
 const owned = (at: number) => ({ owner: `o${at % 2}`, rank: at, email: `e${at}` });
 const even = (count: number) => keysOf(count, (at) => at % 2 === 0);
 
-scenario(
+extendedScenario(
   "one host adds an index, the others keep it, and it never answers in part",
   once,
   async (sim) => {
@@ -37,7 +37,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "a new unique index reports the duplicates, until they are corrected",
   once,
   async (sim) => {
@@ -56,7 +56,7 @@ scenario(
   },
 );
 
-scenario("a session beyond a limit blocks a new index, and is named", once, async (sim) => {
+extendedScenario("a session beyond a limit blocks a new index, and is named", once, async (sim) => {
   const items = await Items.start(sim, "abc", item());
   await items.set("big", { tags: Array.from({ length: 200 }, (_, at) => at) });
   await items.deploy(item({ byTag }));
@@ -73,7 +73,7 @@ scenario("a session beyond a limit blocks a new index, and is named", once, asyn
   await assertHeals(sim, items.hosts);
 });
 
-scenario(
+extendedScenario(
   "an index follows migrate, and a session that fails affects only itself",
   once,
   async (sim) => {
@@ -113,7 +113,7 @@ scenario("health says why some queries fail after a rollback", once, async (sim)
   assert.doesNotMatch(items.reasons, /byOwner/);
 });
 
-scenario(
+extendedScenario(
   "an index finds the default of a field, also in sessions that older code creates",
   once,
   async (sim) => {
@@ -141,41 +141,49 @@ scenario(
   },
 );
 
-scenario("an index is dropped with its rows, once no host declares it", once, async (sim) => {
-  const items = await Items.start(sim, "abc", item());
-  await items.fill(600, owned);
-  const sessions = () => items.node.sessions(items.definition);
-  const bytes = await sessions().bytes();
-  await items.deploy(item({ byEmail }));
-  await items.until("byEmail");
-  assert.ok(await sessions().bytes() > 1.5 * bytes);
-  await assert.rejects(items.admin("DELETE", "/byEmail"), {
-    code: "conflict",
-    message: /still declares/,
-  });
-  await items.deploy(item());
-  await items.admin("DELETE", "/byEmail");
-  await items.set(keyOf(0), { email: "e1" });
-  await items.deploy(item());
-  assert.deepEqual((await items.admin("GET")).indexes, []);
-  assert.ok(await sessions().bytes() < bytes + 1000);
-});
+extendedScenario(
+  "an index is dropped with its rows, once no host declares it",
+  once,
+  async (sim) => {
+    const items = await Items.start(sim, "abc", item());
+    await items.fill(600, owned);
+    const sessions = () => items.node.sessions(items.definition);
+    const bytes = await sessions().bytes();
+    await items.deploy(item({ byEmail }));
+    await items.until("byEmail");
+    assert.ok(await sessions().bytes() > 1.5 * bytes);
+    await assert.rejects(items.admin("DELETE", "/byEmail"), {
+      code: "conflict",
+      message: /still declares/,
+    });
+    await items.deploy(item());
+    await items.admin("DELETE", "/byEmail");
+    await items.set(keyOf(0), { email: "e1" });
+    await items.deploy(item());
+    assert.deepEqual((await items.admin("GET")).indexes, []);
+    assert.ok(await sessions().bytes() < bytes + 1000);
+  },
+);
 
-scenario("two definitions of one name answer side by side during a deploy", once, async (sim) => {
-  const older = item({ mine: { on: ["owner"] } });
-  const newer = item({ mine: byOwner });
-  const items = await Items.start(sim, "abc", older);
-  await items.fill(6, (at) => ({ owner: "ada", rank: -at }));
-  await items.deploy(newer, items.hosts.slice(2));
-  assert.deepEqual(await items.keys("mine", { owner: "ada" }), keysOf(6));
-  items.definition = newer;
-  assert.deepEqual(await items.keys("mine", { owner: "ada" }), keysOf(6).reverse());
-  await items.deploy(newer);
-  await items.admin("DELETE", "/mine");
-  assert.deepEqual((await items.admin("GET")).indexes.map((it) => it.orderBy), ["rank"]);
-});
+extendedScenario(
+  "two definitions of one name answer side by side during a deploy",
+  once,
+  async (sim) => {
+    const older = item({ mine: { on: ["owner"] } });
+    const newer = item({ mine: byOwner });
+    const items = await Items.start(sim, "abc", older);
+    await items.fill(6, (at) => ({ owner: "ada", rank: -at }));
+    await items.deploy(newer, items.hosts.slice(2));
+    assert.deepEqual(await items.keys("mine", { owner: "ada" }), keysOf(6));
+    items.definition = newer;
+    assert.deepEqual(await items.keys("mine", { owner: "ada" }), keysOf(6).reverse());
+    await items.deploy(newer);
+    await items.admin("DELETE", "/mine");
+    assert.deepEqual((await items.admin("GET")).indexes.map((it) => it.orderBy), ["rank"]);
+  },
+);
 
-scenario(
+extendedScenario(
   "a restore of a cluster, of a type and of a key keeps the indexes correct",
   once,
   async (sim) => {

@@ -6,7 +6,7 @@ import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts
 import { rotRows, type RowName, storedRows } from "../../harness/session_rows.ts";
 import { storeOf } from "../coordination/damage.ts";
 import { journalsOf } from "../damaged_disk.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { byEmail, byOwner, item, Items, keyOf, keysOf, once, patient } from "./fixture.ts";
 
@@ -49,7 +49,7 @@ async function assertCorrect(items: Items): Promise<string[]> {
   return keys;
 }
 
-scenario(
+extendedScenario(
   "indexes are correct after a sessions.db is rebuilt from other copies",
   few,
   async (sim) => {

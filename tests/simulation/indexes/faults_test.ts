@@ -6,7 +6,7 @@ import { Watchers } from "../../../plugins/data/sessions/indexes/watchers.ts";
 import { UniqueTerms } from "../../../plugins/data/sessions/indexes/unique_terms.ts";
 import { simulate, type Simulation } from "../../../simulation.ts";
 import { sampled } from "../../harness/seeds.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { byEmail, byOwner, byTag, item, Items, keysOf, once, patient } from "./fixture.ts";
 
@@ -182,7 +182,7 @@ function assertUnique(states): void {
   assert.equal(new Set(values).size, values.length, "a unique value is there twice");
 }
 
-scenario("every index agrees with a scan after crashes, deploys and restores", {
+extendedScenario("every index agrees with a scan after crashes, deploys and restores", {
   ...once,
   seeds: 4,
 }, async (sim) => {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { anyOf } from "../../../mod.ts";
 import { Random } from "../../../simulator/random.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { byEmail, byOwner, item, Items, keyOf, keysOf, once, patient } from "./fixture.ts";
 
 const byTags = { on: ["tags", "kind"], orderBy: "rank" };
@@ -62,18 +62,22 @@ function randomRows(random: Random, keys: string[]) {
 
 const store = (items: Items, rows) => items.node.sessions(items.definition).importMany(rows);
 
-scenario("random queries find what an array has, in memory and on disk", once, async (sim) => {
-  const random = new Random(sim.seed);
-  const items = await Items.start(sim, "abc", item({ byOwner, byTags }));
-  const rows = randomRows(random, keysOf(1500));
-  await store(items, rows);
-  await compareQueries(items.node.sessions(items.definition), rows, random, 25);
-  await items.deploy(items.definition);
-  const changed = randomRows(random, keysOf(300));
-  await Promise.all(changed.map((it) => items.set(it.key, it.state)));
-  const current = [...changed, ...rows.slice(300)];
-  await compareQueries(items.node.sessions(items.definition), current, random, 25);
-});
+extendedScenario(
+  "random queries find what an array has, in memory and on disk",
+  once,
+  async (sim) => {
+    const random = new Random(sim.seed);
+    const items = await Items.start(sim, "abc", item({ byOwner, byTags }));
+    const rows = randomRows(random, keysOf(1500));
+    await store(items, rows);
+    await compareQueries(items.node.sessions(items.definition), rows, random, 25);
+    await items.deploy(items.definition);
+    const changed = randomRows(random, keysOf(300));
+    await Promise.all(changed.map((it) => items.set(it.key, it.state)));
+    const current = [...changed, ...rows.slice(300)];
+    await compareQueries(items.node.sessions(items.definition), current, random, 25);
+  },
+);
 
 scenario("so do those of a partition, and of a type with one large one", once, async (sim) => {
   const random = new Random(sim.seed);

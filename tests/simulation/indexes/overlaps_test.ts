@@ -1,7 +1,7 @@
 // Indexes where several events meet: open transactions, migrations, rollbacks, limits and outages.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { byEmail, byOwner, byTag, item, Items, keyOf, keysOf, once } from "./fixture.ts";
 
 const mayRead = { policy: { allow: [{ nodes: ["r"], read: ["sessions"] }] } };
@@ -64,7 +64,7 @@ scenario("a new unique index sees the value of an open transaction", once, async
   assert.equal((await holdersOf(items, "email", "x")).length, 1);
 });
 
-scenario("a unique value that a migration will give is not free", once, async (sim) => {
+extendedScenario("a unique value that a migration will give is not free", once, async (sim) => {
   const items = await Items.start(sim, "abc", item());
   await items.fill(20, (at) => ({ email: `E${at}` }));
   items.migrate = (state) => ({ ...state, login: state.email?.toLowerCase() });
@@ -78,37 +78,49 @@ scenario("a unique value that a migration will give is not free", once, async (s
   assert.deepEqual((await items.until("byLogin")).duplicates, []);
 });
 
-scenario("an index answers after the rollback of a migration that failed", once, async (sim) => {
-  const older = item({ byOwner });
-  const items = await Items.start(sim, "abc", older);
-  await items.fill(10, owned);
-  items.migrate = () => assert.fail("a faulty deploy");
-  await items.deploy(item({ byOwner }, { stateVersion: 2 }), [items.hosts[2]]);
-  await items.deploy(older);
-  await items.set(keyOf(0), { note: "no session was migrated, so all of them work" });
-  assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), keysOf(10));
-});
+extendedScenario(
+  "an index answers after the rollback of a migration that failed",
+  once,
+  async (sim) => {
+    const older = item({ byOwner });
+    const items = await Items.start(sim, "abc", older);
+    await items.fill(10, owned);
+    items.migrate = () => assert.fail("a faulty deploy");
+    await items.deploy(item({ byOwner }, { stateVersion: 2 }), [items.hosts[2]]);
+    await items.deploy(older);
+    await items.set(keyOf(0), { note: "no session was migrated, so all of them work" });
+    assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), keysOf(10));
+  },
+);
 
-scenario("an index answers after a rollback with the backup from before", once, async (sim) => {
-  const older = item({ byOwner });
-  const items = await Items.start(sim, "abc", older);
-  await items.fill(10, owned);
-  const file = await items.backUp();
-  await items.deploy(item({ byOwner }, { stateVersion: 2 }));
-  await items.deploy(older);
-  await items.restore(file);
-  assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), keysOf(10));
-});
+extendedScenario(
+  "an index answers after a rollback with the backup from before",
+  once,
+  async (sim) => {
+    const older = item({ byOwner });
+    const items = await Items.start(sim, "abc", older);
+    await items.fill(10, owned);
+    const file = await items.backUp();
+    await items.deploy(item({ byOwner }, { stateVersion: 2 }));
+    await items.deploy(older);
+    await items.restore(file);
+    assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), keysOf(10));
+  },
+);
 
-scenario("a value beyond a limit is refused while sessions are migrated", once, async (sim) => {
-  const items = await Items.start(sim, "abc", item({ byOwner }));
-  await items.fill(12, owned);
-  const newer = item({ byOwner }, { stateVersion: 2 });
-  await items.deploy(newer, items.hosts.slice(2));
-  for (const key of keysOf(12)) await outcomeOf(items.set(key, { owner: "x".repeat(2000) }));
-  await items.deploy(newer);
-  assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), keysOf(12));
-});
+extendedScenario(
+  "a value beyond a limit is refused while sessions are migrated",
+  once,
+  async (sim) => {
+    const items = await Items.start(sim, "abc", item({ byOwner }));
+    await items.fill(12, owned);
+    const newer = item({ byOwner }, { stateVersion: 2 });
+    await items.deploy(newer, items.hosts.slice(2));
+    for (const key of keysOf(12)) await outcomeOf(items.set(key, { owner: "x".repeat(2000) }));
+    await items.deploy(newer);
+    assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), keysOf(12));
+  },
+);
 
 const plainState = (status) => z.looseObject({ kind: z.literal("bug"), status });
 const unionState = (status) =>
@@ -248,7 +260,7 @@ scenario("older code gets no partial answer once sessions are migrated", once, a
   await assert.rejects(counting, { code: "unavailable", message: /sessions of state version 2/ });
 });
 
-scenario(
+extendedScenario(
   "unique values are handed out again after a migration is rolled back",
   once,
   async (sim) => {

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineQueue, defineWorkflow } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { offer, slowSteps } from "../overload.ts";
 import { byOwner, item, Items, once } from "./fixture.ts";
 
@@ -15,7 +15,7 @@ async function start(sim, names: string, shards: number) {
   return { items, on, ada: (at: number) => on(at).index("byOwner", { owner: "ada" }) };
 }
 
-scenario(
+extendedScenario(
   "queries of all hosts keep their rate, and another node gets its answers",
   once,
   async (sim) => {

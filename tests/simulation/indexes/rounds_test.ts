@@ -5,7 +5,7 @@ import { copyQueries, indexHandlers } from "../../../plugins/data/sessions/index
 import { ShardCopy } from "../../../plugins/data/shards/store/copy/shard_copy.ts";
 import { RowCursor } from "../../../plugins/data/shards/store/lsm/block.ts";
 import { Random } from "../../../simulator/random.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { byOwner, item, Items, keyOf, keysOf, once, patient } from "./fixture.ts";
 
 const newest = { on: [], orderBy: "rank" };
@@ -54,37 +54,41 @@ async function costOf(items: Items, query: () => Promise<unknown>) {
   return cost;
 }
 
-scenario("a page takes few messages and states, and a count decodes nothing", once, async (sim) => {
-  const items = await Items.start(sim, "abc", item({ byOwner, newest }, { shards: 6 }));
-  const body = "x".repeat(1000);
-  await fill(items, 2000, (rank) => ({ owner: `owner${rank % 600}`, rank, body }));
-  await items.deploy(items.definition);
-  const all = items.index("newest", {});
-  const owners = Array.from({ length: 500 }, (_, at) => `owner${at}`);
-  const feed = items.index("byOwner", { owner: anyOf(owners) });
-  const list = { order: "desc", limit: 20, count: true };
-  await all.count();
-  // A host reads its own copies. At most, it renews its leases with the two others.
-  const round = 2 * 2;
-  const cases = [
-    [() => all.count(), { messages: round, bytes: 1000, states: 0, decodedKeys: 0 }],
-    [() => all.page(list), { messages: round, bytes: 1000, states: 20, decodedKeys: 100 }],
-    [() => feed.page(list), { messages: round, bytes: 1000, states: 20 }],
-    [() => all.page({ ...list, offset: 40 }), { messages: round, states: 20 }],
-    [
-      () => all.page({ ...list, offset: 1980 }),
-      { messages: round, bytes: 1000, states: 20, decodedKeys: 400 },
-    ],
-  ];
-  for (const [query, limits] of cases) {
-    // Heartbeats may fall into one of the runs.
-    const runs = [await costOf(items, query), await costOf(items, query)];
-    for (const [name, limit] of Object.entries(limits)) {
-      const least = Math.min(...runs.map((it) => it[name]));
-      assert.ok(least <= limit, `${query} takes ${least} ${name}`);
+extendedScenario(
+  "a page takes few messages and states, and a count decodes nothing",
+  once,
+  async (sim) => {
+    const items = await Items.start(sim, "abc", item({ byOwner, newest }, { shards: 6 }));
+    const body = "x".repeat(1000);
+    await fill(items, 2000, (rank) => ({ owner: `owner${rank % 600}`, rank, body }));
+    await items.deploy(items.definition);
+    const all = items.index("newest", {});
+    const owners = Array.from({ length: 500 }, (_, at) => `owner${at}`);
+    const feed = items.index("byOwner", { owner: anyOf(owners) });
+    const list = { order: "desc", limit: 20, count: true };
+    await all.count();
+    // A host reads its own copies. At most, it renews its leases with the two others.
+    const round = 2 * 2;
+    const cases = [
+      [() => all.count(), { messages: round, bytes: 1000, states: 0, decodedKeys: 0 }],
+      [() => all.page(list), { messages: round, bytes: 1000, states: 20, decodedKeys: 100 }],
+      [() => feed.page(list), { messages: round, bytes: 1000, states: 20 }],
+      [() => all.page({ ...list, offset: 40 }), { messages: round, states: 20 }],
+      [
+        () => all.page({ ...list, offset: 1980 }),
+        { messages: round, bytes: 1000, states: 20, decodedKeys: 400 },
+      ],
+    ];
+    for (const [query, limits] of cases) {
+      // Heartbeats may fall into one of the runs.
+      const runs = [await costOf(items, query), await costOf(items, query)];
+      for (const [name, limit] of Object.entries(limits)) {
+        const least = Math.min(...runs.map((it) => it[name]));
+        assert.ok(least <= limit, `${query} takes ${least} ${name}`);
+      }
     }
-  }
-});
+  },
+);
 
 scenario(
   "large states are fetched in a second round, also without an offset",

@@ -4,7 +4,7 @@ import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { claimantsOf } from "../../../plugins/data/sessions/indexes/claims.ts";
 import { encodeValue } from "../../../plugins/data/sessions/indexes/encoding.ts";
 import { TypeIndexes } from "../../../plugins/data/sessions/indexes/type_indexes.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { byEmail, item, Items, keyOf, keysOf, once } from "./fixture.ts";
 
 const violation = { code: "unique_violation", details: { type: "item", index: "byEmail" } };
@@ -128,25 +128,29 @@ scenario("transactions that want each other's values do not deadlock", few, asyn
   assert.ok(sim.now - sinceMs < 2000);
 });
 
-scenario("values stay unique after the shards with their claims are lost", few, async (sim) => {
-  const plugins = { "replication-log": { copies: 1, minCopies: 1 } };
-  const items = await Items.start(sim, "abc", item({ byEmail }), plugins);
-  await items.fill(40, (at) => ({ email: `e${at}` }));
-  // The hosts that remain no longer declare the index, so the new shards have to learn of it.
-  const definition = items.definition;
-  await items.deploy(item());
-  const lost = items.ownerOf(0);
-  const kept = Array.from({ length: 40 }, (_, at) => at).filter((at) =>
-    items.ownerOf(items.shardOf(keyOf(at))) !== lost
-  );
-  lost.crash();
-  await sim.run(60_000);
-  assert.notDeepEqual(await items.node.get(replicationLog).acceptLoss("item"), []);
-  await items.until("byEmail");
-  items.definition = definition;
-  for (let at = 0; at < 40; at++) {
-    const taking = items.set(`new${at}`, { email: `e${at}` });
-    await (kept.includes(at) ? assert.rejects(taking, violation) : taking);
-  }
-  assert.deepEqual(await items.check("byEmail"), []);
-});
+extendedScenario(
+  "values stay unique after the shards with their claims are lost",
+  few,
+  async (sim) => {
+    const plugins = { "replication-log": { copies: 1, minCopies: 1 } };
+    const items = await Items.start(sim, "abc", item({ byEmail }), plugins);
+    await items.fill(40, (at) => ({ email: `e${at}` }));
+    // The hosts that remain no longer declare the index, so the new shards have to learn of it.
+    const definition = items.definition;
+    await items.deploy(item());
+    const lost = items.ownerOf(0);
+    const kept = Array.from({ length: 40 }, (_, at) => at).filter((at) =>
+      items.ownerOf(items.shardOf(keyOf(at))) !== lost
+    );
+    lost.crash();
+    await sim.run(60_000);
+    assert.notDeepEqual(await items.node.get(replicationLog).acceptLoss("item"), []);
+    await items.until("byEmail");
+    items.definition = definition;
+    for (let at = 0; at < 40; at++) {
+      const taking = items.set(`new${at}`, { email: `e${at}` });
+      await (kept.includes(at) ? assert.rejects(taking, violation) : taking);
+    }
+    assert.deepEqual(await items.check("byEmail"), []);
+  },
+);

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineService } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { byEmail, byOwner, item, Items, keyOf, keysOf, once, patient } from "./fixture.ts";
 
@@ -32,25 +32,32 @@ async function canary(sim, definition, migrate) {
   return { items, query, owned, keyOn };
 }
 
-scenario("a canary converts for its own queries, and can be rolled back", once, async (sim) => {
-  const { items, query, owned, keyOn } = await canary(sim, newer, lowered);
-  assert.deepEqual([await owned(older, "Ada"), await owned(older, "ada")], [keysOf(24), []]);
-  assert.deepEqual([await owned(newer, "ada"), await owned(newer, "Ada")], [keysOf(24), []]);
-  assert.equal(await query(newer, "byOwner", { owner: "Ada" }).count(), 0);
-  for (const [type, owner] of [[older, "Ada"], [newer, "ada"]]) {
-    const listed = await Array.fromAsync(items.node.sessions(type).list(), (it) => it.state.owner);
-    assert.deepEqual(listed, Array(24).fill(owner));
-  }
-  for (const key of [keyOn(true, 24), keyOn(false, 24)]) {
-    await assert.rejects(items.set(key, { email: "e3" }), { code: "unique_violation" });
-  }
-  await items.deploy(older, [items.hosts[2]]);
-  assert.deepEqual(await owned(older, "Ada"), keysOf(24));
-  await sim.run(90_000);
-  await items.set("late", { email: "e3" });
-  assert.deepEqual([await items.check("byOwner"), await items.check("byEmail")], [[], []]);
-  await assertHeals(sim, items.hosts);
-});
+extendedScenario(
+  "a canary converts for its own queries, and can be rolled back",
+  once,
+  async (sim) => {
+    const { items, query, owned, keyOn } = await canary(sim, newer, lowered);
+    assert.deepEqual([await owned(older, "Ada"), await owned(older, "ada")], [keysOf(24), []]);
+    assert.deepEqual([await owned(newer, "ada"), await owned(newer, "Ada")], [keysOf(24), []]);
+    assert.equal(await query(newer, "byOwner", { owner: "Ada" }).count(), 0);
+    for (const [type, owner] of [[older, "Ada"], [newer, "ada"]]) {
+      const listed = await Array.fromAsync(
+        items.node.sessions(type).list(),
+        (it) => it.state.owner,
+      );
+      assert.deepEqual(listed, Array(24).fill(owner));
+    }
+    for (const key of [keyOn(true, 24), keyOn(false, 24)]) {
+      await assert.rejects(items.set(key, { email: "e3" }), { code: "unique_violation" });
+    }
+    await items.deploy(older, [items.hosts[2]]);
+    assert.deepEqual(await owned(older, "Ada"), keysOf(24));
+    await sim.run(90_000);
+    await items.set("late", { email: "e3" });
+    assert.deepEqual([await items.check("byOwner"), await items.check("byEmail")], [[], []]);
+    await assertHeals(sim, items.hosts);
+  },
+);
 
 scenario("newer code sees an older host's change at once, also live", once, async (sim) => {
   const { items, query, owned, keyOn } = await canary(sim, newer, lowered);
@@ -63,7 +70,7 @@ scenario("newer code sees an older host's change at once, also live", once, asyn
   await live.return();
 });
 
-scenario("an old query fails at once, and only for a newer state", once, async (sim) => {
+extendedScenario("an old query fails at once, and only for a newer state", once, async (sim) => {
   const { items, query, owned, keyOn } = await canary(sim, newer, (it) => ({ ...it, extra: 1 }));
   const live = query(older, "byOwner", { owner: "Bob" }).watch();
   await live.next();
@@ -107,7 +114,7 @@ scenario("a wrong declaration is reported, and the answers are right", once, asy
   await assertHeals(sim, items.hosts);
 });
 
-scenario("a random indexed value from migrate is reported", once, async (sim) => {
+extendedScenario("a random indexed value from migrate is reported", once, async (sim) => {
   const { items } = await canary(sim, newer, (it) => ({ ...it, email: crypto.randomUUID() }));
   assert.match(items.hosts[2].value.health().reasons.join(), /cannot be migrated/);
   items.migrate = lowered;
@@ -133,7 +140,7 @@ scenario("a corrected migrate repeats the pass", once, async (sim) => {
   assert.deepEqual([await owned(newer, "ada"), await owned(newer, "typo")], [keysOf(24), []]);
 });
 
-scenario(
+extendedScenario(
   "the index matches its sessions through deploys and crashes",
   { ...once, seeds: 2 },
   async (sim) => {
@@ -190,7 +197,7 @@ scenario("an old host gives out no value that newer code sees as taken", once, a
   await assert.rejects(items.set(keyOn(true, 24), { email: "new" }), taken);
 });
 
-scenario("a handler's change during the pass stops no old query", once, async (sim) => {
+extendedScenario("a handler's change during the pass stops no old query", once, async (sim) => {
   const { items, owned, keyOn } = await canary(sim, newer, () => new Promise(() => {}));
   items.migrate = (it) => it;
   await items.set(keyOn(true), { owner: "Bob" });
@@ -204,7 +211,7 @@ scenario("old code misses no new session with converted values", once, async (si
   await assert.rejects(owned(older, "Ada"), needsNewerCode);
 });
 
-scenario("the entries of a wrong migrate go with its last host", once, async (sim) => {
+extendedScenario("the entries of a wrong migrate go with its last host", once, async (sim) => {
   const { items, owned } = await canary(sim, newer, lowered);
   const wrong = await items.add("d", "rhizomorph", false);
   const handlers = Object.fromEntries(Object.keys(newer.methods).map((it) => [it, () => {}]));
@@ -229,19 +236,23 @@ scenario("programs and operators find defaults, also computed ones", once, async
   assert.deepEqual(await items.keys("byToken", { token }), [keyOf(0)]);
 });
 
-scenario("a schema is checked on older states, and after the last old host", once, async (sim) => {
-  const typeWith = (shape) => item({}, { state: z.looseObject(shape), stateVersion: 2 });
-  const { items, keyOn } = await canary(sim, typeWith({}), (it) => it);
-  const [a, b, c] = items.hosts;
-  await items.deploy(typeWith({ isBanned: z.boolean() }), [a]);
-  assert.match(items.reasons, /isBanned/);
-  await items.deploy(typeWith({ rank: z.int() }), [a, b]);
-  await items.set(keyOn(true), { rank: "first" });
-  await c.stop();
-  await sim.until(() => items.reasons.includes('"rank"'), 90_000);
-});
+extendedScenario(
+  "a schema is checked on older states, and after the last old host",
+  once,
+  async (sim) => {
+    const typeWith = (shape) => item({}, { state: z.looseObject(shape), stateVersion: 2 });
+    const { items, keyOn } = await canary(sim, typeWith({}), (it) => it);
+    const [a, b, c] = items.hosts;
+    await items.deploy(typeWith({ isBanned: z.boolean() }), [a]);
+    assert.match(items.reasons, /isBanned/);
+    await items.deploy(typeWith({ rank: z.int() }), [a, b]);
+    await items.set(keyOn(true), { rank: "first" });
+    await c.stop();
+    await sim.until(() => items.reasons.includes('"rank"'), 90_000);
+  },
+);
 
-scenario(
+extendedScenario(
   "a unique field is renamed in the guide's steps, and no login waits",
   once,
   async (sim) => {

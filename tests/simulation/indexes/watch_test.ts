@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { indexLimits } from "../../../core/contracts/session_indexes.ts";
 import { indexHandlers } from "../../../plugins/data/sessions/indexes/server.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { byOwner, item, Items, keyOf, keysOf, once } from "./fixture.ts";
 
 const mayRead = { policy: { allow: [{ nodes: ["r"], read: ["sessions"] }] } };
@@ -57,7 +57,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "a slow reader skips to the latest page, and equal queries share their reads",
   once,
   async (sim) => {
@@ -81,7 +81,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "a watcher survives crashes, a partition, a pause and a restore",
   { ...once, seeds: 3 },
   async (sim) => {

@@ -1,7 +1,7 @@
 // Partitions, deaf and mute nodes, stalls and clocks: what is noticed, what is
 // not lost, and what comes back.
 import assert from "node:assert/strict";
-import { isLinked, lossy, scenario, World } from "../harness.ts";
+import { extendedScenario, isLinked, lossy, scenario, World } from "../harness.ts";
 
 /** Longer than a link takes to give up: its pings, their timeouts, and a margin. */
 const noticedMs = 8000;
@@ -22,7 +22,7 @@ function linksDown(world: World): readonly string[] {
   return lost;
 }
 
-scenario(
+extendedScenario(
   "no call runs twice under any mixture of faults, and a failure that says it did not run is true",
   { seeds: 10, network: lossy, maxVirtualMs: 600_000 },
   async (sim) => {
@@ -38,7 +38,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "idempotent calls survive any mixture of faults that ends in time",
   { seeds: 6, maxVirtualMs: 600_000 },
   async (sim) => {
@@ -55,7 +55,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "a partition leaves both sides at work, and its end links everybody again",
   { seeds: 5 },
   async (sim) => {
@@ -104,7 +104,7 @@ for (const deaf of ["the server", "the caller"] as const) {
   );
 }
 
-scenario(
+extendedScenario(
   "a stall shorter than the pings allow loses no link and no call, not even one made once",
   { seeds: 5 },
   async (sim) => {

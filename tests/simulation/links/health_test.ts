@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import type { Node } from "../../../mod.ts";
 import type { SimNode, Simulation } from "../../../simulation.ts";
-import { scenario, World } from "../harness.ts";
+import { extendedScenario, scenario, World } from "../harness.ts";
 
 const slow = { delay: { kind: "constant", ms: 80 } } as const;
 const fast = { delay: { kind: "constant", ms: 0.5 } } as const;
@@ -36,7 +36,7 @@ async function shares(world: World, ms: number): Promise<readonly number[]> {
   return servers.map(({ name }) => book.byServer.get(`${name}#1`) ?? 0);
 }
 
-scenario(
+extendedScenario(
   "a server behind a slow line is degraded, says why, and has its full part again when the line is mended",
   { seeds: 1, network: fast },
   async (sim) => {
@@ -78,7 +78,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "a server that stalls again and again stays degraded in between, and does not flap",
   { seeds: 1, network: fast },
   async (sim) => {

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { defineService, type NodeOptions } from "../../../mod.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
 import { Fleet } from "../fleet.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const once = { seeds: 1, stopNodes: false };
 const meter = defineService("meter", {
@@ -54,17 +54,21 @@ scenario("a full relay names its limit, and an unused tunnel closes", once, asyn
   assert.deepEqual(failed, []);
 });
 
-scenario("devices behind NAT answer through new addresses and lost hubs", once, async (sim) => {
-  const fleet = new Fleet(sim);
-  await fleet.start(2);
-  const phases = [
-    await fleet.callDuring(() => fleet.restartHubs(), "charge", 10),
-    await fleet.callDuring(() => fleet.changeAddresses(), "read", 3000),
-    await fleet.callDuring(() => fleet.crashHub(), "read", 3000),
-  ];
-  assert.deepEqual(phases.map((it) => it.errors), [[], [], []]);
-  assert.deepEqual(fleet.falseFailures, []);
-});
+extendedScenario(
+  "devices behind NAT answer through new addresses and lost hubs",
+  once,
+  async (sim) => {
+    const fleet = new Fleet(sim);
+    await fleet.start(2);
+    const phases = [
+      await fleet.callDuring(() => fleet.restartHubs(), "charge", 10),
+      await fleet.callDuring(() => fleet.changeAddresses(), "read", 3000),
+      await fleet.callDuring(() => fleet.crashHub(), "read", 3000),
+    ];
+    assert.deepEqual(phases.map((it) => it.errors), [[], [], []]);
+    assert.deepEqual(fleet.falseFailures, []);
+  },
+);
 
 const remedies = {
   office: /enable plugins\.relay on this node/,

@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { type CallError, defineService, type Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { isSettled, lossy, scenario, World } from "../harness.ts";
+import { extendedScenario, isSettled, lossy, scenario, World } from "../harness.ts";
 
 const bulk = defineService("bulk", {
   version: 1,
@@ -49,7 +49,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "calls that meet the goodbye of an idle link are answered over the next one",
   { seeds: 5, network: lossy },
   async (sim) => {
@@ -85,7 +85,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "twenty nodes that start at once end with one link between every two",
   { seeds: 1 },
   async (sim) => {

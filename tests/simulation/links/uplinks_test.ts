@@ -4,7 +4,7 @@ import { codeOf, type Node } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { z } from "zod";
 import { defineService } from "../../../service.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { LargeCluster } from "../large_cluster.ts";
 
 const once = { seeds: 2 };
@@ -62,7 +62,7 @@ scenario(
 );
 
 for (const size of [8, 24]) {
-  scenario(
+  extendedScenario(
     `when the seeds of ${size} nodes lose power, workers link to each other within 25 s`,
     { seeds: 1, runs: 1, stopNodes: false },
     async (sim) => {

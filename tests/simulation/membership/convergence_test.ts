@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineService, type Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode } from "../../../simulation.ts";
-import { isLinked, lossy, scenario, World } from "../harness.ts";
+import { extendedScenario, isLinked, lossy, scenario, World } from "../harness.ts";
 
 /** The directory of a node as text: who serves what, in which version of which start. */
 function directory({ value }: SimNode<Node>, alive: readonly string[]): string {
@@ -42,7 +42,7 @@ async function churn(world: World, times: number): Promise<void> {
   }
 }
 
-scenario(
+extendedScenario(
   "connected nodes agree on the directory once it is quiet, whatever happened before",
   { seeds: 8, network: lossy, maxVirtualMs: 600_000 },
   async (sim) => {

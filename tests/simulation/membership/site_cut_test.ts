@@ -2,11 +2,11 @@
 import assert from "node:assert/strict";
 import { peers } from "../../../core/mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1, stopNodes: false } as const;
 
-scenario("no node is declared dead in a cut between two other sites", once, async (sim) => {
+extendedScenario("no node is declared dead in a cut between two other sites", once, async (sim) => {
   const ams = ["ams1", "ams2", "ams3"];
   const nyc = ["nyc1", "nyc2", "nyc3"];
   const plugins = { swim: { insecure: true }, static: { seeds: ["sfo1:7000"] } };

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { linkDown } from "../../../core/contracts/peers.ts";
 import type { Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { isLinked, scenario } from "../harness.ts";
+import { extendedScenario, isLinked, scenario } from "../harness.ts";
 
 const options = { seeds: 3, runs: 1, maxVirtualMs: 3_600_000 } as const;
 
@@ -94,19 +94,23 @@ async function timeDetection(sim: Simulation, cluster: Cluster, victim: SimNode<
   return { unusedMs, failedMs, closedMs: sim.now - sinceMs };
 }
 
-scenario("starved nodes keep their links to a slower seed, and its life", options, async (sim) => {
-  const cluster = await Cluster.start(sim, 8);
-  {
-    await using overload = new AsyncDisposableStack();
-    for (const worker of cluster.workers) overload.use(starve(sim, worker, 200));
-    await sim.run(15_000);
-    overload.use(starve(sim, cluster.nodes[0], 25_000));
-    await sim.run(120_000);
-  }
-  await cluster.untilAllAlive();
-  assert.deepEqual(cluster.failed, []);
-  assert.deepEqual(cluster.lostLinks, []);
-});
+extendedScenario(
+  "starved nodes keep their links to a slower seed, and its life",
+  options,
+  async (sim) => {
+    const cluster = await Cluster.start(sim, 8);
+    {
+      await using overload = new AsyncDisposableStack();
+      for (const worker of cluster.workers) overload.use(starve(sim, worker, 200));
+      await sim.run(15_000);
+      overload.use(starve(sim, cluster.nodes[0], 25_000));
+      await sim.run(120_000);
+    }
+    await cluster.untilAllAlive();
+    assert.deepEqual(cluster.failed, []);
+    assert.deepEqual(cluster.lostLinks, []);
+  },
+);
 
 scenario("a starved newcomer joins a starved cluster", options, async (sim) => {
   const cluster = await Cluster.start(sim, 4);
@@ -146,20 +150,24 @@ scenario("a healthy node notices a dead peer as fast beside starved ones", optio
   assert.ok(took.failedMs < 15_000, JSON.stringify(took));
 });
 
-scenario("a starved node notices a dead peer, and is quick again later", options, async (sim) => {
-  const cluster = await Cluster.start(sim, 4);
-  {
-    await using overload = new AsyncDisposableStack();
-    for (const node of cluster.nodes) overload.use(starve(sim, node, 200));
-    await sim.run(15_000);
-    const took = await timeDetection(sim, cluster, cluster.nodes[4]);
-    assert.ok(took.unusedMs < 12_000 && took.closedMs < 130_000, JSON.stringify(took));
-  }
-  await sim.run(30_000);
-  const took = await timeDetection(sim, cluster, cluster.nodes[3]);
-  assert.ok(took.unusedMs < 8000 && took.closedMs < 22_000, JSON.stringify(took));
-  assert.ok(took.failedMs < 15_000, JSON.stringify(took));
-});
+extendedScenario(
+  "a starved node notices a dead peer, and is quick again later",
+  options,
+  async (sim) => {
+    const cluster = await Cluster.start(sim, 4);
+    {
+      await using overload = new AsyncDisposableStack();
+      for (const node of cluster.nodes) overload.use(starve(sim, node, 200));
+      await sim.run(15_000);
+      const took = await timeDetection(sim, cluster, cluster.nodes[4]);
+      assert.ok(took.unusedMs < 12_000 && took.closedMs < 130_000, JSON.stringify(took));
+    }
+    await sim.run(30_000);
+    const took = await timeDetection(sim, cluster, cluster.nodes[3]);
+    assert.ok(took.unusedMs < 8000 && took.closedMs < 22_000, JSON.stringify(took));
+    assert.ok(took.failedMs < 15_000, JSON.stringify(took));
+  },
+);
 
 scenario("a node is degraded by lasting slowness, and not by one pause", options, async (sim) => {
   const [worker] = (await Cluster.start(sim, 1)).workers;

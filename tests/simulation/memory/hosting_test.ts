@@ -6,7 +6,7 @@ import { capability, definePlugin, live } from "../../../core/kernel/plugin.ts";
 import type { Region } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { restartPlugins } from "../../harness/reload.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { bytes, Site } from "./site.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
@@ -31,32 +31,36 @@ function host(site: Site, name: string, options = {}): Region[] {
   return terms;
 }
 
-scenario("a region outlasts callbacks that throw or ignore their signal", once, async (sim) => {
-  const site = await Site.start(sim, "xyz");
-  const { x, y } = site.nodes;
-  for (const options of [{ bytes: "1MB" }, { bytes: 1 }, { bytes, wait: 0 }, undefined]) {
-    assert.throws(() => x.value.hostRegion("orders", options, () => {}), {
-      code: "invalid_argument",
+extendedScenario(
+  "a region outlasts callbacks that throw or ignore their signal",
+  once,
+  async (sim) => {
+    const site = await Site.start(sim, "xyz");
+    const { x, y } = site.nodes;
+    for (const options of [{ bytes: "1MB" }, { bytes: 1 }, { bytes, wait: 0 }, undefined]) {
+      assert.throws(() => x.value.hostRegion("orders", options, () => {}), {
+        code: "invalid_argument",
+      });
+    }
+    const failing = x.value.hostRegion("orders", { bytes: "1Mi", commitEvery: "1s" }, (region) => {
+      region.bytes[0] = 1;
+      throw new Error("a bug");
     });
-  }
-  const failing = x.value.hostRegion("orders", { bytes: "1Mi", commitEvery: "1s" }, (region) => {
-    region.bytes[0] = 1;
-    throw new Error("a bug");
-  });
-  assert.throws(() => host(site, "x"), { code: "duplicate_handler" });
-  await sim.until(() => /"orders": a bug/.test(reasons(site, "x")), 5000);
-  const stuck = Promise.withResolvers();
-  const deaf = y.value.hostRegion("orders", { bytes }, () => stuck.promise);
-  await sim.until(() => deaf.isPrimary, 5000);
-  await failing[Symbol.asyncDispose]();
-  const terms = host(site, "z");
-  await sim.run(1000);
-  await site.drain("y");
-  await sim.until(() => /ignores its signal/.test(reasons(site, "y")), 15_000);
-  assert.deepEqual(terms.map((it) => it.bytes[0]), [0]);
-  stuck.resolve();
-  await sim.until(() => !/orders/.test(reasons(site, "y") + reasons(site, "x")), 5000);
-});
+    assert.throws(() => host(site, "x"), { code: "duplicate_handler" });
+    await sim.until(() => /"orders": a bug/.test(reasons(site, "x")), 5000);
+    const stuck = Promise.withResolvers();
+    const deaf = y.value.hostRegion("orders", { bytes }, () => stuck.promise);
+    await sim.until(() => deaf.isPrimary, 5000);
+    await failing[Symbol.asyncDispose]();
+    const terms = host(site, "z");
+    await sim.run(1000);
+    await site.drain("y");
+    await sim.until(() => /ignores its signal/.test(reasons(site, "y")), 15_000);
+    assert.deepEqual(terms.map((it) => it.bytes[0]), [0]);
+    stuck.resolve();
+    await sim.until(() => !/orders/.test(reasons(site, "y") + reasons(site, "x")), 5000);
+  },
+);
 
 scenario("a forced reload ends a term in order, and starts the next", once, async (sim) => {
   const site = await Site.start(sim, "xy");
@@ -127,7 +131,7 @@ scenario("a region grows only with a backup that has room", once, async (sim) =>
   await site.assertIntact("y");
 });
 
-scenario("a backup goes where it fits, and returns to another rack", once, async (sim) => {
+extendedScenario("a backup goes where it fits, and returns to another rack", once, async (sim) => {
   const site = await Site.start(sim, "wxyz", {}, {
     w: withNode({ rack: "left" }),
     x: withNode({ rack: "left" }),

@@ -5,7 +5,7 @@ import { coordination } from "../../../core/contracts/coordination.ts";
 import { memoryExchange } from "../../../core/contracts/memory.ts";
 import { codeOf, type Node } from "../../../mod.ts";
 import { simulatedNode, type Simulation, type StartNode } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { restartPlugins } from "../../harness/reload.ts";
 
 const pages = 24;
@@ -126,7 +126,7 @@ class Ledger {
   readonly #began = new Map<number, number>();
 }
 
-scenario(
+extendedScenario(
   "no commit is lost and no two primaries go on, whoever dies, pauses, reloads or is cut off",
   { transport, seeds: 2, maxVirtualMs: 900_000 },
   async (sim) => {
@@ -158,7 +158,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "of primary, backup, relay and leader any two may die, but for both copies, which is said",
   { transport, seeds: 1, maxVirtualMs: 900_000 },
   async (sim) => {
@@ -176,7 +176,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "ten primaries in a row crash, and no commit is lost",
   { transport, seeds: 1 },
   async (sim) => {
@@ -222,7 +222,7 @@ async function threeWays(sim: Simulation, size: number, compression = "never") {
   return { memory, copy, channel, rate };
 }
 
-scenario(
+extendedScenario(
   "ways add up, and one that is cut loses no page and comes back",
   { transport, seeds: 1 },
   async (sim) => {

@@ -5,7 +5,7 @@ import { holders } from "../../../core/contracts/holders.ts";
 import { replication } from "../../../core/contracts/memory.ts";
 import { untilAborted } from "../../../core/kit/timeout.ts";
 import { capability, definePlugin } from "../../../plugin.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { bytes, Site } from "./site.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
@@ -112,7 +112,7 @@ scenario("a second caller does not close a region that is about to move", once, 
   await Promise.all([drained, successor]);
 });
 
-scenario("a leave is refused if its copy keeps failing midway", once, async (sim) => {
+extendedScenario("a leave is refused if its copy keeps failing midway", once, async (sim) => {
   const site = await Site.start(sim, "xyz");
   await site.write();
   site.slowCopy(60);

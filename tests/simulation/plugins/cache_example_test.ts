@@ -6,7 +6,7 @@ import plugin from "../../../examples/cache/plugin.ts";
 import type { Node } from "../../../mod.ts";
 import { admin } from "../../../plugin.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const options = { seeds: 1, runs: 1, stopNodes: false };
 const token = "0123456789abcdef-test";
@@ -89,16 +89,20 @@ scenario("a refresh does not bring back an entry that was invalidated", options,
   assert.equal(await get(), 3);
 });
 
-scenario("a refresh is stored although all nodes stop while it runs", options, async (sim) => {
-  const { servers, get } = await start(sim);
-  await get();
-  await sim.run(10_000);
-  await get();
-  await Promise.all(servers.map((it) => it.stop()));
-  await Promise.all(servers.map((it) => it.start()));
-  await sim.run(20_000);
-  assert.equal(await get(), 2);
-});
+extendedScenario(
+  "a refresh is stored although all nodes stop while it runs",
+  options,
+  async (sim) => {
+    const { servers, get } = await start(sim);
+    await get();
+    await sim.run(10_000);
+    await get();
+    await Promise.all(servers.map((it) => it.stop()));
+    await Promise.all(servers.map((it) => it.start()));
+    await sim.run(20_000);
+    assert.equal(await get(), 2);
+  },
+);
 
 scenario("new settings apply at once, and spare a running refresh", options, async (sim) => {
   const { origin, servers, get } = await start(sim);

@@ -11,7 +11,7 @@ import {
 } from "../../../mod.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { sampled, sampledPairs } from "../../harness/seeds.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { type Program, Supervised } from "./supervised.ts";
 
 const once = { seeds: 2, runs: 1, stopNodes: false } as const;
@@ -87,7 +87,7 @@ for (const [connections, hosts] of sampledPairs(connectionEnds, [["a"], three]))
   });
 }
 
-scenario("session calls of any node finish beside one that kills", once, async (sim) => {
+extendedScenario("session calls of any node finish beside one that kills", once, async (sim) => {
   const cluster = await new Supervised(sim, { hosts: three, raft: true }).start(hostReports);
   const callers = [await cluster.caller("x"), await cluster.caller("y")];
   const failure = failureOf(callers[0].session(report, "huge").explode(300, patient));
@@ -117,7 +117,7 @@ const troubles: Record<string, (sim: Simulation, cluster: Supervised) => Promise
   },
 };
 for (const [name, trouble] of Object.entries(troubles)) {
-  scenario(`${name} are not losses of a session call`, once, async (sim) => {
+  extendedScenario(`${name} are not losses of a session call`, once, async (sim) => {
     let runs = 0;
     const cluster = await new Supervised(sim, { hosts: three, raft: true }).start((program) => {
       program.node.host(report, {

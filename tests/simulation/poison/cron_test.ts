@@ -4,7 +4,7 @@ import { coordination } from "../../../core/contracts/coordination.ts";
 import type { CronContext } from "../../../core/contracts/cron.ts";
 import { cronRecords } from "../../../plugins/shared/coordination/cron_records.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Supervised } from "./supervised.ts";
 
 const once = { seeds: 2, runs: 1, stopNodes: false } as const;
@@ -70,7 +70,7 @@ const troubles: [name: string, trouble: Trouble, obeysSignal: boolean][] = [
   ["planned restarts that the handler ignores", restart, false],
 ];
 for (const [name, trouble, obeysSignal] of troubles) {
-  scenario(`${name} are not losses of a run`, once, async (sim) => {
+  extendedScenario(`${name} are not losses of a run`, once, async (sim) => {
     let pattern: string;
     const runners: string[] = [];
     const cluster = await new Supervised(sim, { hosts: three, raft: true }).start(({ node }) => {

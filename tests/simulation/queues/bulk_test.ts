@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { NonRetryableError } from "../../../mod.ts";
 import { backups, replicationLog } from "../../../plugin.ts";
 import { queuesType } from "../../../plugins/data/queues/requests/wire.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario } from "../harness.ts";
 import { Cluster, many, once, queueOf, sleep, test } from "./fixture.ts";
 
 const gone = () => Promise.reject(new NonRetryableError("410"));
@@ -121,7 +121,7 @@ test("a deleted queue leaves no row, and its name can be used again", {}, async 
   assert.equal(await queue.result("1"), "again");
 });
 
-scenario("an operation survives a failover, and other queues go on", once, async (sim) => {
+extendedScenario("an operation survives a failover, and other queues go on", once, async (sim) => {
   const cluster = await Cluster.start(sim, "abc");
   const user = (await cluster.add("u")).value;
   const jobs = queueOf();

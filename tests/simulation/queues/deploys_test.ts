@@ -1,7 +1,7 @@
 // Deploys, stops and crashes change no order and no limit.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { scenario } from "../harness.ts";
+import { extendedScenario } from "../harness.ts";
 import { Cluster, many, once, queueOf, sleep, test } from "./fixture.ts";
 
 const rate = { limit: 20, per: "10s" };
@@ -59,24 +59,28 @@ for (const version of [1, 2]) {
   const before = queueOf();
   const after = queueOf({ ...limited, version });
 
-  scenario(`a new limit of version ${version} holds through restarts`, once, async (sim) => {
-    const cluster = await Cluster.start(sim, "abc");
-    let started = 0;
-    const start = (name, definition) =>
-      cluster.add(name, (node) => node.work(definition, () => ++started, { concurrency: 50 }));
-    const old = await start("old", before);
-    await sim.run(5000);
-    const newer = await start("new", after);
-    await sim.run(5000);
-    await old.value.queue(before).addMany(many(100));
-    for (const node of [...cluster.hosts, old, newer]) {
-      await node.stop();
-      await sim.run(node === newer ? 20_000 : 0);
-      await node.start();
-      await sim.run(35_000);
-      assert.equal(started, 5, `after the restart of ${node.name}`);
-    }
-  });
+  extendedScenario(
+    `a new limit of version ${version} holds through restarts`,
+    once,
+    async (sim) => {
+      const cluster = await Cluster.start(sim, "abc");
+      let started = 0;
+      const start = (name, definition) =>
+        cluster.add(name, (node) => node.work(definition, () => ++started, { concurrency: 50 }));
+      const old = await start("old", before);
+      await sim.run(5000);
+      const newer = await start("new", after);
+      await sim.run(5000);
+      await old.value.queue(before).addMany(many(100));
+      for (const node of [...cluster.hosts, old, newer]) {
+        await node.stop();
+        await sim.run(node === newer ? 20_000 : 0);
+        await node.start();
+        await sim.run(35_000);
+        assert.equal(started, 5, `after the restart of ${node.name}`);
+      }
+    },
+  );
 
   test(`a rollback from version ${version} takes effect`, {}, async ({ sim, queue, work, ran }) => {
     work(undefined, 1, before);

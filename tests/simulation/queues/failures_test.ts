@@ -1,7 +1,7 @@
 // Queues when workers and hosts fail, restart and are restored.
 import assert from "node:assert/strict";
 import { backups } from "../../../plugin.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Cluster, hostOrders, once, order, queueOf, sleep } from "./fixture.ts";
 
 const jobs = queueOf({ attempts: 3, backoff: 0 });
@@ -27,24 +27,28 @@ async function start(sim, definition = jobs) {
   return { cluster, queue, run, starts, aborts };
 }
 
-scenario("a long job runs once while hosts restart, crash and go silent", once, async (sim) => {
-  const { cluster, queue, run, starts, aborts } = await start(sim);
-  const id = await run(400_000);
-  for (const host of cluster.hosts) {
-    for (const end of [() => host.stop(), () => host.crash()]) {
-      await end();
-      await sim.run(6000);
-      await host.start();
-      await sim.run(30_000);
+extendedScenario(
+  "a long job runs once while hosts restart, crash and go silent",
+  once,
+  async (sim) => {
+    const { cluster, queue, run, starts, aborts } = await start(sim);
+    const id = await run(400_000);
+    for (const host of cluster.hosts) {
+      for (const end of [() => host.stop(), () => host.crash()]) {
+        await end();
+        await sim.run(6000);
+        await host.start();
+        await sim.run(30_000);
+      }
+      host.pause(8000);
+      await sim.run(40_000);
     }
-    host.pause(8000);
-    await sim.run(40_000);
-  }
-  await queue.result(id);
-  assert.deepEqual([starts.length, aborts], [1, []]);
-});
+    await queue.result(id);
+    assert.deepEqual([starts.length, aborts], [1, []]);
+  },
+);
 
-scenario(
+extendedScenario(
   "a killed worker's job runs again within 1 s, and a silent one's within 5 s",
   once,
   async (sim) => {
@@ -64,7 +68,7 @@ scenario(
   },
 );
 
-scenario("a drain lets a job finish, or hands it back", once, async (sim) => {
+extendedScenario("a drain lets a job finish, or hands it back", once, async (sim) => {
   const { queue, run, starts, aborts } = await start(sim);
   const short = await run(13_000);
   await sim.stop(starts[0]);
@@ -93,32 +97,36 @@ scenario("a job that kills its worker fails, and its neighbours do not", once, a
   await Promise.all([queue.result("x"), queue.result("y")]);
 });
 
-scenario("a backup has the queues and the undelivered jobs of sessions", once, async (sim) => {
-  const small = queueOf({ maxWaiting: 2 });
-  const old = await Cluster.start(sim, "abc", (node) => hostOrders(node, small));
-  await old.node.queue(small).addMany([{ input: 0, id: "known", key: "k" }, {
-    input: 1,
-    key: "k",
-  }]);
-  for (const input of [2, 3]) await old.node.session(order, "ada").place({ input, key: "k" });
-  await sim.until(() => /jobs of "order" wait for the queue .*overloaded/.test(old.reasons));
-  assert.ok(sim.logs.some((it) => /is full/.test(`${it.fields?.reason}`)));
-  const file = await Array.fromAsync(old.node.get(backups).take());
+extendedScenario(
+  "a backup has the queues and the undelivered jobs of sessions",
+  once,
+  async (sim) => {
+    const small = queueOf({ maxWaiting: 2 });
+    const old = await Cluster.start(sim, "abc", (node) => hostOrders(node, small));
+    await old.node.queue(small).addMany([{ input: 0, id: "known", key: "k" }, {
+      input: 1,
+      key: "k",
+    }]);
+    for (const input of [2, 3]) await old.node.session(order, "ada").place({ input, key: "k" });
+    await sim.until(() => /jobs of "order" wait for the queue .*overloaded/.test(old.reasons));
+    assert.ok(sim.logs.some((it) => /is full/.test(`${it.fields?.reason}`)));
+    const file = await Array.fromAsync(old.node.get(backups).take());
 
-  const ran = [];
-  const { node } = await Cluster.start(sim, "x", (node) => hostOrders(node, small));
-  await node.work(small, (it) => ran.push(it)).whenReady();
-  const { restore, unpause } = node.get(backups);
-  await restore(() => file, { paused: true });
-  await sim.run(10_000);
-  assert.deepEqual(ran, []);
-  await assert.rejects(node.queue(small).resume(), /paused by a restore/);
-  await unpause();
-  await sim.run(10_000);
-  assert.deepEqual(ran, [0, 1, 2, 3]);
-  assert.equal((await node.queue(small).add(0, { id: "known" })).duplicate, true);
-  await assert.rejects(restore(() => file, { types: ["mycnet.queues"] }), /a queue has jobs/);
-});
+    const ran = [];
+    const { node } = await Cluster.start(sim, "x", (node) => hostOrders(node, small));
+    await node.work(small, (it) => ran.push(it)).whenReady();
+    const { restore, unpause } = node.get(backups);
+    await restore(() => file, { paused: true });
+    await sim.run(10_000);
+    assert.deepEqual(ran, []);
+    await assert.rejects(node.queue(small).resume(), /paused by a restore/);
+    await unpause();
+    await sim.run(10_000);
+    assert.deepEqual(ran, [0, 1, 2, 3]);
+    assert.equal((await node.queue(small).add(0, { id: "known" })).duplicate, true);
+    await assert.rejects(restore(() => file, { types: ["mycnet.queues"] }), /a queue has jobs/);
+  },
+);
 
 scenario("the policy decides who adds, lists and runs jobs", once, async (sim) => {
   const policy = { callers: { secret: [{ nodes: ["w"] }] } };

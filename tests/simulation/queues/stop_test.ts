@@ -5,7 +5,7 @@ import { defineSession, defineWorkflow, type Node } from "../../../mod.ts";
 import { replicationLog } from "../../../plugin.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { sampled, sampledPairs } from "../../harness/seeds.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Cluster, many, once, queueOf, sleep } from "./fixture.ts";
 
 const seeded = { ...once, seeds: 2, stopNodes: false };
@@ -65,7 +65,7 @@ for (
   const [{ hosts, workers, drainMs = 5000 }, gapMs] of sampledPairs(sampled(layouts), [0, 200])
 ) {
   const title = `hosts ${hosts} and workers ${workers} stop up to ${gapMs} ms apart`;
-  scenario(`${title}, and no job within ${drainMs} ms repeats`, seeded, async (sim) => {
+  extendedScenario(`${title}, and no job within ${drainMs} ms repeats`, seeded, async (sim) => {
     const starts: number[] = [];
     const signalled = new Map<string, PromiseWithResolvers<void>>();
     let isRestarted = false;
@@ -108,44 +108,52 @@ for (
 }
 
 for (const hosts of sampled(["a", "abc", "abcde"])) {
-  scenario(`hosts ${hosts} stop under a backlog, and no job repeats`, seeded, async (sim) => {
-    const starts: number[] = [];
-    const work = (node: Node) =>
-      node.work(jobs, (input) => {
-        starts.push(input);
-        return sleep(100 + input % 7 * 100);
-      }, { concurrency: 4 });
-    const cluster = await Cluster.start(sim, hosts);
-    await cluster.add("w", work);
-    await sim.run(5000);
-    await cluster.node.queue(jobs).addMany(many(60));
-    await sim.until(() => starts.length >= 10);
-    assert.ok(await stopAll(sim, `${hosts}w`, 200) < 5000, "the stop waited for its timeout");
-    await restartAll(sim, `${hosts}w`);
-    assert.deepEqual(starts.toSorted((a, b) => a - b), many(60).map((it) => it.input));
-  });
+  extendedScenario(
+    `hosts ${hosts} stop under a backlog, and no job repeats`,
+    seeded,
+    async (sim) => {
+      const starts: number[] = [];
+      const work = (node: Node) =>
+        node.work(jobs, (input) => {
+          starts.push(input);
+          return sleep(100 + input % 7 * 100);
+        }, { concurrency: 4 });
+      const cluster = await Cluster.start(sim, hosts);
+      await cluster.add("w", work);
+      await sim.run(5000);
+      await cluster.node.queue(jobs).addMany(many(60));
+      await sim.until(() => starts.length >= 10);
+      assert.ok(await stopAll(sim, `${hosts}w`, 200) < 5000, "the stop waited for its timeout");
+      await restartAll(sim, `${hosts}w`);
+      assert.deepEqual(starts.toSorted((a, b) => a - b), many(60).map((it) => it.input));
+    },
+  );
 
-  scenario(`hosts ${hosts} stop, and no step that ends in time repeats`, seeded, async (sim) => {
-    const starts: number[] = [];
-    const cluster = await Cluster.start(sim, hosts, (node: Node) => {
-      hostCounters(node);
-      node.host(flow, (ms, { step }) =>
-        step("send", async () => {
-          starts.push(ms);
-          await sleep(ms);
-          return await node.session(counter, `${ms}`).add();
-        }));
-    });
-    const durations = [1000, 2500, 4600];
-    await Promise.all(durations.map((ms) => cluster.node.workflow(flow, `${ms}`).start(ms)));
-    await sim.until(() => starts.length === durations.length);
-    await stopAll(sim, hosts, 200);
-    await restartAll(sim, hosts);
-    assert.deepEqual(starts.toSorted(), durations);
-    for (const ms of durations) {
-      assert.equal((await cluster.node.workflow(flow, `${ms}`).get())?.state, "completed");
-    }
-  });
+  extendedScenario(
+    `hosts ${hosts} stop, and no step that ends in time repeats`,
+    seeded,
+    async (sim) => {
+      const starts: number[] = [];
+      const cluster = await Cluster.start(sim, hosts, (node: Node) => {
+        hostCounters(node);
+        node.host(flow, (ms, { step }) =>
+          step("send", async () => {
+            starts.push(ms);
+            await sleep(ms);
+            return await node.session(counter, `${ms}`).add();
+          }));
+      });
+      const durations = [1000, 2500, 4600];
+      await Promise.all(durations.map((ms) => cluster.node.workflow(flow, `${ms}`).start(ms)));
+      await sim.until(() => starts.length === durations.length);
+      await stopAll(sim, hosts, 200);
+      await restartAll(sim, hosts);
+      assert.deepEqual(starts.toSorted(), durations);
+      for (const ms of durations) {
+        assert.equal((await cluster.node.workflow(flow, `${ms}`).get())?.state, "completed");
+      }
+    },
+  );
 
   scenario(`hosts ${hosts} drain at once if no job runs`, seeded, async (sim) => {
     const cluster = await Cluster.start(sim, hosts);
@@ -159,20 +167,24 @@ for (const hosts of sampled(["a", "abc", "abcde"])) {
   });
 }
 
-scenario("voters that host nothing stay for the steps of other nodes", seeded, async (sim) => {
-  let starts = 0;
-  const host = (node: Node) =>
-    node.host(flow, (ms, { step }) => step("send", () => (starts++, sleep(ms))));
-  const cluster = await Cluster.start(sim, "abc");
-  for (const name of "uvw") await cluster.add(name, host);
-  await sim.run(10_000);
-  await cluster.node.workflow(flow, "run").start(3000);
-  await sim.until(() => starts === 1);
-  await stopAll(sim, "abcuvw", 150);
-  await restartAll(sim, "abcuvw");
-  assert.equal((await cluster.node.workflow(flow, "run").get())?.state, "completed");
-  assert.equal(starts, 1);
-});
+extendedScenario(
+  "voters that host nothing stay for the steps of other nodes",
+  seeded,
+  async (sim) => {
+    let starts = 0;
+    const host = (node: Node) =>
+      node.host(flow, (ms, { step }) => step("send", () => (starts++, sleep(ms))));
+    const cluster = await Cluster.start(sim, "abc");
+    for (const name of "uvw") await cluster.add(name, host);
+    await sim.run(10_000);
+    await cluster.node.workflow(flow, "run").start(3000);
+    await sim.until(() => starts === 1);
+    await stopAll(sim, "abcuvw", 150);
+    await restartAll(sim, "abcuvw");
+    assert.equal((await cluster.node.workflow(flow, "run").get())?.state, "completed");
+    assert.equal(starts, 1);
+  },
+);
 
 scenario("the only host waits for a long job no longer than its limit", once, async (sim) => {
   let starts = 0;
@@ -185,24 +197,28 @@ scenario("the only host waits for a long job no longer than its limit", once, as
   assert.ok(sim.now - sinceMs < 8000, `the drain took ${sim.now - sinceMs} ms`);
 });
 
-scenario("a rolling restart does not wait for the jobs of other nodes", seeded, async (sim) => {
-  let starts = 0;
-  const cluster = await Cluster.start(sim, "abc");
-  await cluster.add("w", (node: Node) => node.work(jobs, () => (starts++, sleep(600_000))));
-  await cluster.node.queue(jobs).add(0);
-  await sim.until(() => starts === 1);
-  await sim.run(5000);
-  for (const name of "abc") {
-    const tookMs = await stopAll(sim, name, 0);
-    assert.ok(tookMs < 500, `the stop of ${name} took ${tookMs} ms`);
-    await sim.restart(name);
+extendedScenario(
+  "a rolling restart does not wait for the jobs of other nodes",
+  seeded,
+  async (sim) => {
+    let starts = 0;
+    const cluster = await Cluster.start(sim, "abc");
+    await cluster.add("w", (node: Node) => node.work(jobs, () => (starts++, sleep(600_000))));
+    await cluster.node.queue(jobs).add(0);
+    await sim.until(() => starts === 1);
     await sim.run(5000);
-  }
-  assert.equal(starts, 1);
-});
+    for (const name of "abc") {
+      const tookMs = await stopAll(sim, name, 0);
+      assert.ok(tookMs < 500, `the stop of ${name} took ${tookMs} ms`);
+      await sim.restart(name);
+      await sim.run(5000);
+    }
+    assert.equal(starts, 1);
+  },
+);
 
 for (const blockMs of [0, 1500]) {
-  scenario(
+  extendedScenario(
     `a job blocks for ${blockMs} ms in a joint stop`,
     { ...once, stopNodes: false },
     async (sim) => {
@@ -230,7 +246,7 @@ for (const blockMs of [0, 1500]) {
 }
 
 for (const names of ["u", "uabc"]) {
-  scenario(
+  extendedScenario(
     `adds in flight survive the stop of ${names}`,
     { ...once, stopNodes: false },
     async (sim) => {

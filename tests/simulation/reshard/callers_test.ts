@@ -4,13 +4,13 @@ import { z } from "zod";
 import { sessions } from "../../../core/contracts/session_provider.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { defineSession } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once, patient } from "../sessions/fixture.ts";
 import { ProgramCluster } from "../sessions/program.ts";
 import { alone, Copy, note } from "../sessions/history_fixture.ts";
 import { account, accountWith, keysOf, World } from "./fixture.ts";
 
-scenario("order of pipelined calls", once, async (sim) => {
+extendedScenario("order of pipelined calls", once, async (sim) => {
   const world = await World.start(sim, "abc");
   await world.session("k").add(0);
   const calls = [];

@@ -5,7 +5,7 @@ import { backups } from "../../../core/contracts/backups.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { sessions } from "../../../core/contracts/session_provider.ts";
 import { defineTable } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { once, patient } from "../sessions/fixture.ts";
 import { alone, Copy, entriesOf, note } from "../sessions/history_fixture.ts";
@@ -14,7 +14,7 @@ import { account, accountWith, keysOf, World } from "./fixture.ts";
 
 const keys = keysOf(40);
 
-scenario("states, indexes and unique values survive both directions", once, async (sim) => {
+extendedScenario("states, indexes and unique values survive both directions", once, async (sim) => {
   const world = await World.start(sim, "abc");
   await world.addToEach(keys, 500);
   for (const key of keys) await world.session(key).claim(`${key}@example.com`);
@@ -45,7 +45,7 @@ scenario("states, indexes and unique values survive both directions", once, asyn
   await assertHeals(sim, [...world.cluster.nodes.values()]);
 });
 
-scenario(
+extendedScenario(
   "calls, transactions, timers and jobs take effect once",
   { ...once, seeds: 3 },
   async (sim) => {
@@ -96,24 +96,28 @@ scenario(
   },
 );
 
-scenario("a call whose answer was lost before the switch is not run again", once, async (sim) => {
-  const world = await World.start(sim, "abcd", account, "abc");
-  const caller = world.cluster.node("d");
-  await world.session("k", caller).add(1);
-  const hanging = world.session("k").hang(300);
-  await sim.run(50);
-  const added = world.session("k", caller).add(1, patient);
-  await sim.run(100);
-  sim.partition(["d"], ["a", "b", "c"]);
-  await hanging;
-  await sim.run(100);
-  assert.equal(await world.session("k").balance(undefined, patient), 2);
-  await sim.run(15_000);
-  await world.reshard({ shards: 5 });
-  sim.heal();
-  assert.equal(await added, 2);
-  assert.equal(await world.session("k").balance(), 2);
-});
+extendedScenario(
+  "a call whose answer was lost before the switch is not run again",
+  once,
+  async (sim) => {
+    const world = await World.start(sim, "abcd", account, "abc");
+    const caller = world.cluster.node("d");
+    await world.session("k", caller).add(1);
+    const hanging = world.session("k").hang(300);
+    await sim.run(50);
+    const added = world.session("k", caller).add(1, patient);
+    await sim.run(100);
+    sim.partition(["d"], ["a", "b", "c"]);
+    await hanging;
+    await sim.run(100);
+    assert.equal(await world.session("k").balance(undefined, patient), 2);
+    await sim.run(15_000);
+    await world.reshard({ shards: 5 });
+    sim.heal();
+    assert.equal(await added, 2);
+    assert.equal(await world.session("k").balance(), 2);
+  },
+);
 
 scenario("idempotency keys and expiry carry over", once, async (sim) => {
   const world = await World.start(sim, "a", accountWith({ expireAfter: "1m" }));
@@ -125,7 +129,7 @@ scenario("idempotency keys and expiry carry over", once, async (sim) => {
   assert.equal(await world.node.sessions(world.type).count(), 0);
 });
 
-scenario("subscriptions and live queries go on", once, async (sim) => {
+extendedScenario("subscriptions and live queries go on", once, async (sim) => {
   const world = await World.start(sim, "abc");
   const reader = world.cluster.node("b");
   await world.addToEach(keys.slice(0, 8), 1);
@@ -186,7 +190,7 @@ scenario("a deleted session's event numbers are not used again", once, async (si
   await events.return();
 });
 
-scenario("partitions answer when a type gains or loses them", once, async (sim) => {
+extendedScenario("partitions answer when a type gains or loses them", once, async (sim) => {
   const partitioned = accountWith({ partitioned: true });
   const world = await World.start(sim, "a");
   await world.addToEach(keys, 1);
@@ -204,7 +208,7 @@ scenario("partitions answer when a type gains or loses them", once, async (sim) 
   await check();
 });
 
-scenario(
+extendedScenario(
   "hosts follow the stored layout through restarts, and status notes it",
   once,
   async (sim) => {
@@ -253,7 +257,7 @@ scenario("backups from before and after restore, and a drop starts over", once, 
   await world.assertSwept(2);
 });
 
-scenario("a memory-only type and a table keep their data", once, async (sim) => {
+extendedScenario("a memory-only type and a table keep their data", once, async (sim) => {
   const world = await World.start(sim, "abc", accountWith({ durability: "memory", indexes: {} }));
   await world.addToEach(keys, 1);
   await world.reshard({ shards: 5 });
@@ -291,14 +295,22 @@ scenario("a history is given up only on request, and consumers list again", once
   assert.ok(entries[0].position > position);
 });
 
-scenario("status recommends the command for a type with too few shards", once, async (sim) => {
-  const cluster = await ProgramCluster.start(sim, "abcd", new World(sim, account).program(account));
-  const logs = await cluster.node("a").get(replicationLog).status();
-  const { advice } = logs.find((it) => it.name === "account");
-  assert.match(advice.join(), /`mycnet sessions reshard account --shards 16`/);
-});
+extendedScenario(
+  "status recommends the command for a type with too few shards",
+  once,
+  async (sim) => {
+    const cluster = await ProgramCluster.start(
+      sim,
+      "abcd",
+      new World(sim, account).program(account),
+    );
+    const logs = await cluster.node("a").get(replicationLog).status();
+    const { advice } = logs.find((it) => it.name === "account");
+    assert.match(advice.join(), /`mycnet sessions reshard account --shards 16`/);
+  },
+);
 
-scenario("a transaction whose body outlasts a resharding runs again", once, async (sim) => {
+extendedScenario("a transaction whose body outlasts a resharding runs again", once, async (sim) => {
   const world = await World.start(sim, "abc");
   const { node } = world;
   const groups = Array.from({ length: 8 }, (_, at) => keys.slice(3 * at, 3 * at + 1 + at % 3));

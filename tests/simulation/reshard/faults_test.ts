@@ -9,7 +9,7 @@ import { transactions } from "../../../core/contracts/transactions.ts";
 import { formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { ShardParticipant } from "../../../plugins/data/shards/transactions/shard_participant.ts";
 import { sampledPairs } from "../../harness/seeds.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { once, patient } from "../sessions/fixture.ts";
 import { hosting, note } from "../sessions/history_fixture.ts";
@@ -41,25 +41,29 @@ async function assertIntact(world: World, shards: number[]): Promise<void> {
 
 const crashes = [["its node", "a"], ["another host", "b"], ["all", "abc"]];
 for (const [phase, [victim, names]] of sampledPairs(phases, crashes)) {
-  scenario(`the type recovers from a crash of ${victim} while ${phase}`, once, async (sim) => {
-    const world = await World.start(sim, "abc");
-    await world.addToEach(keys, 1);
-    const victims = [...names].map((it) => world.cluster.nodes.get(it));
-    const reached = Promise.withResolvers();
-    const onProgress = atPhase(phase, reached.resolve);
-    const outcome = world.reshard({ shards: 5, onProgress }).catch((error) => error);
-    await reached.promise;
-    await sim.run(sim.random.pick([0, 1, 3]));
-    for (const it of victims) it.crash();
-    // The others go on without the node.
-    if (names.length === 1) await world.assertBalances(keys, 1);
-    if (names === "b") assert.equal((await outcome).phase, "done");
-    await Promise.all(victims.map((it) => it.start()));
-    await assertIntact(world, phase === "indexing" || names === "b" ? [5] : [2, 5]);
-  });
+  extendedScenario(
+    `the type recovers from a crash of ${victim} while ${phase}`,
+    once,
+    async (sim) => {
+      const world = await World.start(sim, "abc");
+      await world.addToEach(keys, 1);
+      const victims = [...names].map((it) => world.cluster.nodes.get(it));
+      const reached = Promise.withResolvers();
+      const onProgress = atPhase(phase, reached.resolve);
+      const outcome = world.reshard({ shards: 5, onProgress }).catch((error) => error);
+      await reached.promise;
+      await sim.run(sim.random.pick([0, 1, 3]));
+      for (const it of victims) it.crash();
+      // The others go on without the node.
+      if (names.length === 1) await world.assertBalances(keys, 1);
+      if (names === "b") assert.equal((await outcome).phase, "done");
+      await Promise.all(victims.map((it) => it.start()));
+      await assertIntact(world, phase === "indexing" || names === "b" ? [5] : [2, 5]);
+    },
+  );
 }
 
-scenario("it can be cancelled until the switch, and run again", once, async (sim) => {
+extendedScenario("it can be cancelled until the switch, and run again", once, async (sim) => {
   const world = await World.start(sim, "abc");
   await world.addToEach(keys, 1);
   for (const phase of phases.slice(0, -1)) {
@@ -80,21 +84,25 @@ scenario("it can be cancelled until the switch, and run again", once, async (sim
   await assertIntact(world, [5]);
 });
 
-scenario("a node that is cut off while it copies cannot switch later", once, async (sim) => {
-  const world = await World.start(sim, "abc");
-  await world.addToEach(keys, 0);
-  const reached = Promise.withResolvers();
-  const onProgress = atPhase("switching", () => {
-    sim.partition(["a"], ["b", "c"]);
-    reached.resolve();
-  });
-  const outcome = world.reshard({ shards: 5, onProgress }).catch((error) => error);
-  await reached.promise;
-  await Promise.all(keys.map((it) => world.session(it, world.cluster.node("b")).add(1, patient)));
-  sim.heal();
-  assert.ok(await outcome instanceof Error);
-  await assertIntact(world, [2]);
-});
+extendedScenario(
+  "a node that is cut off while it copies cannot switch later",
+  once,
+  async (sim) => {
+    const world = await World.start(sim, "abc");
+    await world.addToEach(keys, 0);
+    const reached = Promise.withResolvers();
+    const onProgress = atPhase("switching", () => {
+      sim.partition(["a"], ["b", "c"]);
+      reached.resolve();
+    });
+    const outcome = world.reshard({ shards: 5, onProgress }).catch((error) => error);
+    await reached.promise;
+    await Promise.all(keys.map((it) => world.session(it, world.cluster.node("b")).add(1, patient)));
+    sim.heal();
+    assert.ok(await outcome instanceof Error);
+    await assertIntact(world, [2]);
+  },
+);
 
 scenario("a handler that does not end has the old shards opened again", once, async (sim) => {
   const world = await World.start(sim, "a");
@@ -130,7 +138,7 @@ scenario("what cannot be resharded is refused before anything closes", once, asy
   assert.equal((await node.get(replicationLog).status())[0].generation, undefined);
 });
 
-scenario("it is refused while a host has no room for the new shards", once, async (sim) => {
+extendedScenario("it is refused while a host has no room for the new shards", once, async (sim) => {
   const world = await World.start(sim, "abc");
   const large = "x".repeat(100_000);
   for (const key of keys) await world.session(key).describe(large);
@@ -170,27 +178,31 @@ for (const change of [{ shards: 1 }, { shards: 5 }, { partitioned: true }]) {
   });
 }
 
-scenario("hosts repeat a switch that a restore of the records has undone", once, async (sim) => {
-  const world = await World.start(sim, "abc");
-  await world.addToEach(keys, 0);
-  const read = async () =>
-    (await world.node.get(coordination).read(shardsTable, { prefix: "account/" })).entries;
-  const before = await read();
-  await world.reshard({ shards: 5 });
-  await world.addToEach(keys, 1);
-  await sim.run(10_000);
-  for (const name of "abc") await world.cluster.hosted.get(name)[Symbol.asyncDispose]();
-  const values = new Map((await read()).map((it) => [it.key, undefined]));
-  for (const { key, value } of before) values.set(key, value);
-  const writes = Array.from(values, ([key, value]) => ({ table: shardsTable, key, value }));
-  const compared = [{ ...formatRecord, revision: 0 }];
-  await world.node.get(coordination).commit({ if: compared, then: writes, else: writes });
-  for (const node of world.cluster.nodes.values()) node.crash();
-  await Promise.all(Array.from(world.cluster.nodes.values(), (it) => it.start()));
-  await assertIntact(world, [5]);
-});
+extendedScenario(
+  "hosts repeat a switch that a restore of the records has undone",
+  once,
+  async (sim) => {
+    const world = await World.start(sim, "abc");
+    await world.addToEach(keys, 0);
+    const read = async () =>
+      (await world.node.get(coordination).read(shardsTable, { prefix: "account/" })).entries;
+    const before = await read();
+    await world.reshard({ shards: 5 });
+    await world.addToEach(keys, 1);
+    await sim.run(10_000);
+    for (const name of "abc") await world.cluster.hosted.get(name)[Symbol.asyncDispose]();
+    const values = new Map((await read()).map((it) => [it.key, undefined]));
+    for (const { key, value } of before) values.set(key, value);
+    const writes = Array.from(values, ([key, value]) => ({ table: shardsTable, key, value }));
+    const compared = [{ ...formatRecord, revision: 0 }];
+    await world.node.get(coordination).commit({ if: compared, then: writes, else: writes });
+    for (const node of world.cluster.nodes.values()) node.crash();
+    await Promise.all(Array.from(world.cluster.nodes.values(), (it) => it.start()));
+    await assertIntact(world, [5]);
+  },
+);
 
-scenario(
+extendedScenario(
   "a participant that waits for a replaced shard's decision is aborted",
   once,
   async (sim) => {

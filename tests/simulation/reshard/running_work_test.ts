@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { sessions } from "../../../core/contracts/session_provider.ts";
 import { defineSession } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once, patient } from "../sessions/fixture.ts";
 import { ProgramCluster } from "../sessions/program.ts";
 import { account, keysOf, World } from "./fixture.ts";
@@ -37,7 +37,7 @@ scenario("a running handler may call its own type", once, async (sim) => {
   assert.deepEqual([outcome, await call, sim.now - sinceMs < 3000], ["done", "ok", true]);
 });
 
-scenario("writes of unique values wait", once, async (sim) => {
+extendedScenario("writes of unique values wait", once, async (sim) => {
   const world = await World.start(sim, "abc");
   const keys = keysOf(12);
   await world.addToEach(keys, 1);

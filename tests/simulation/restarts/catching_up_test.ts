@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { cluster, write } from "../coordination/fixture.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { patient, SessionWorld } from "../sessions/fixture.ts";
 
 const seeds = { seeds: 3, runs: 1 };
@@ -30,24 +30,28 @@ scenario("a voter that has no leader to catch up with stops waiting", seeds, asy
   await sim.until(() => c.value.health().waitingFor === undefined, 10_000);
 });
 
-scenario("health names a restarted host's copies until all are in sync", seeds, async (sim) => {
-  const world = await SessionWorld.start(sim, "abc");
-  const [a, , c] = world.hosts;
-  await c.stop();
-  world.script = ({ state }) => {
-    state.padding = Uint8Array.from({ length: 20_000 }, () => sim.random.below(256)).toBase64();
-  };
-  for (let key = 0; key < 20; key++) await world.session(`${key}`).script(undefined, patient);
-  for (const other of ["a", "b"]) sim.link(other, "c", { bytesPerSecond: 100_000 });
-  await c.start();
-  const seen = new Set<string | undefined>();
-  await sim.until(() => seen.add(c.value.health().waitingFor).has(undefined));
-  assert(seen.has('to bring the copies of "list" in sync'));
-  const [{ shards }] = await a.value.get(replicationLog).status();
-  for (const { copies } of shards) {
-    assert.match(copies.find((it) => it.node === "c")!.role, /primary|backup/);
-  }
-});
+extendedScenario(
+  "health names a restarted host's copies until all are in sync",
+  seeds,
+  async (sim) => {
+    const world = await SessionWorld.start(sim, "abc");
+    const [a, , c] = world.hosts;
+    await c.stop();
+    world.script = ({ state }) => {
+      state.padding = Uint8Array.from({ length: 20_000 }, () => sim.random.below(256)).toBase64();
+    };
+    for (let key = 0; key < 20; key++) await world.session(`${key}`).script(undefined, patient);
+    for (const other of ["a", "b"]) sim.link(other, "c", { bytesPerSecond: 100_000 });
+    await c.start();
+    const seen = new Set<string | undefined>();
+    await sim.until(() => seen.add(c.value.health().waitingFor).has(undefined));
+    assert(seen.has('to bring the copies of "list" in sync'));
+    const [{ shards }] = await a.value.get(replicationLog).status();
+    for (const { copies } of shards) {
+      assert.match(copies.find((it) => it.node === "c")!.role, /primary|backup/);
+    }
+  },
+);
 
 scenario(
   "a new host waits for its copies from the turn in which it registers",

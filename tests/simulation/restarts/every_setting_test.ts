@@ -6,7 +6,7 @@ import { capability, definePlugin } from "../../../core/kernel/plugin.ts";
 import { defineQueue, defineService, defineSession } from "../../../mod.ts";
 import { catalog } from "../../../plugins/catalog/mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1 } as const;
 const counter = defineSession("counter", {
@@ -95,7 +95,7 @@ function serveClock(sim, node): void {
   });
 }
 
-scenario("no reload loses state, fails a call or ends a watch", once, async (sim) => {
+extendedScenario("no reload loses state, fails a call or ends a watch", once, async (sim) => {
   const nodes = [];
   for (const name of "abc") {
     const { value } = await sim.node(name, simulatedNode({ plugins: { ...base, raft: true } }));

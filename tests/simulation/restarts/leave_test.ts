@@ -6,7 +6,7 @@ import { maintenance } from "../../../core/contracts/node.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { defineService, defineSession } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { LogWorld } from "../shards/fixture.ts";
 import { restartPlugins } from "../../harness/reload.ts";
 
@@ -30,24 +30,28 @@ async function awaitStop({ sim, nodes }: LogWorld, name: string): Promise<void> 
   await sim.stop(name);
 }
 
-scenario("a node serves until its slow copy has ended, and then leaves", once, async (sim) => {
-  const { world, operator } = await slowLeave(sim);
-  await sim.run(95_000);
-  const { state, leaveProgress } = await operator.report("x");
-  assert.equal(state, "ready");
-  assert.match(leaveProgress, /^handing over 1 shard of "numbers" \(\d+ MiB sent\)$/);
-  await world.appendToAll();
-  await awaitStop(world, "x");
-  await world.assertIntact();
-  assert.deepEqual((await world.status()).hosts, ["y", "z"]);
-});
+extendedScenario(
+  "a node serves until its slow copy has ended, and then leaves",
+  once,
+  async (sim) => {
+    const { world, operator } = await slowLeave(sim);
+    await sim.run(95_000);
+    const { state, leaveProgress } = await operator.report("x");
+    assert.equal(state, "ready");
+    assert.match(leaveProgress, /^handing over 1 shard of "numbers" \(\d+ MiB sent\)$/);
+    await world.appendToAll();
+    await awaitStop(world, "x");
+    await world.assertIntact();
+    assert.deepEqual((await world.status()).hosts, ["y", "z"]);
+  },
+);
 
 const otherLeaves = {
   "cluster.leave()": (_operator, x) => void x.cluster.leave(),
   "a leave after a drain": (operator, x) => x.drain().then(() => operator.leave("x", false)),
 };
 for (const [name, leave] of Object.entries(otherLeaves)) {
-  scenario(`${name} waits for a slow copy`, once, async (sim) => {
+  extendedScenario(`${name} waits for a slow copy`, once, async (sim) => {
     const { world } = await slowLeave(sim, leave);
     await awaitStop(world, "x");
     const [{ copies }] = (await world.status()).shards;
@@ -106,7 +110,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "a voter that has left still sees changes while it drains",
   { ...once, seeds: 20 },
   async (sim) => {
@@ -133,7 +137,7 @@ scenario(
   },
 );
 
-scenario("a leave goes on through a drain", once, async (sim) => {
+extendedScenario("a leave goes on through a drain", once, async (sim) => {
   const { world } = await slowLeave(sim);
   await world.nodes.x.value.drain();
   await awaitStop(world, "x");
@@ -181,18 +185,22 @@ async function seededByA(sim, names = "abcd", more = {}) {
     sim.nodes.filter((it) => it.state === "running").flatMap((it) => it.value.health().reasons);
 }
 
-scenario("a seed that has left is no problem, but one that has crashed is", once, async (sim) => {
-  const reasons = await seededByA(sim);
-  await sim.nodes[0].value.cluster.leave();
-  await sim.stop("a");
-  await sim.run(30_000);
-  assert.deepEqual(reasons(), []);
-  await sim.restart("a");
-  await sim.run(60_000);
-  sim.crash("a");
-  await sim.run(30_000);
-  assert.match(reasons().join(), /seed "a" .* is unreachable/);
-});
+extendedScenario(
+  "a seed that has left is no problem, but one that has crashed is",
+  once,
+  async (sim) => {
+    const reasons = await seededByA(sim);
+    await sim.nodes[0].value.cluster.leave();
+    await sim.stop("a");
+    await sim.run(30_000);
+    assert.deepEqual(reasons(), []);
+    await sim.restart("a");
+    await sim.run(60_000);
+    sim.crash("a");
+    await sim.run(30_000);
+    assert.match(reasons().join(), /seed "a" .* is unreachable/);
+  },
+);
 
 scenario("health names a stopped voter until it is back", once, async (sim) => {
   const reasons = await seededByA(sim, "abc");
@@ -215,17 +223,21 @@ scenario("a seed that has left degrades no later node, also without gossip", onc
   assert.deepEqual(reasons(), []);
 });
 
-scenario("a voter that stops gives its vote to a learner", { ...once, seeds: 3 }, async (sim) => {
-  const plugins = { static: { seeds: [..."abcdef"].map((it) => `${it}:7000`) } };
-  await seededByA(sim, "abc", plugins);
-  for (const [old, added] of ["ad", "be", "cf"]) {
-    const reasons = await seededByA(sim, added, plugins);
-    assert.deepEqual(reasons(), []);
-    await sim.stop(old);
-  }
-  const { voters } = await sim.nodes[5].value.get(coordination).status();
-  assert.deepEqual(voters, ["d", "e", "f"]);
-});
+extendedScenario(
+  "a voter that stops gives its vote to a learner",
+  { ...once, seeds: 3 },
+  async (sim) => {
+    const plugins = { static: { seeds: [..."abcdef"].map((it) => `${it}:7000`) } };
+    await seededByA(sim, "abc", plugins);
+    for (const [old, added] of ["ad", "be", "cf"]) {
+      const reasons = await seededByA(sim, added, plugins);
+      assert.deepEqual(reasons(), []);
+      await sim.stop(old);
+    }
+    const { voters } = await sim.nodes[5].value.get(coordination).status();
+    assert.deepEqual(voters, ["d", "e", "f"]);
+  },
+);
 
 scenario("no vote moves when all nodes stop together", { ...once, seeds: 3 }, async (sim) => {
   await seededByA(sim, "ab");

@@ -6,7 +6,7 @@ import { peers } from "../../../core/contracts/peers.ts";
 import { shardsTable } from "../../../core/contracts/replication_log.ts";
 import { defineSession } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1 } as const;
 const counter = defineSession("counter", {
@@ -53,14 +53,14 @@ async function reload(sim, nodes, config): Promise<void> {
 
 const linkOf = (node, id) => node.get(peers).link(id);
 
-scenario("a profile of other node types leaves the links alone", once, async (sim) => {
+extendedScenario("a profile of other node types leaves the links alone", once, async (sim) => {
   const nodes = await start(sim);
   const before = linkOf(nodes[0], "b");
   await reload(sim, nodes, { profiles: { "sclerotia-hyphae": { compression: "low" } } });
   assert.ok(linkOf(nodes[0], "b") === before);
 });
 
-scenario("a changed profile reopens the links that it concerns", once, async (sim) => {
+extendedScenario("a changed profile reopens the links that it concerns", once, async (sim) => {
   const nodes = await start(sim);
   await reload(sim, nodes, { profiles: { "sclerotia-sclerotia": { compression: "high" } } });
   for (const id of "abc") {
@@ -68,7 +68,7 @@ scenario("a changed profile reopens the links that it concerns", once, async (si
   }
 });
 
-scenario("peers see a changed datacenter, and use the WAN profile", once, async (sim) => {
+extendedScenario("peers see a changed datacenter, and use the WAN profile", once, async (sim) => {
   const [a, b] = await start(sim);
   await reload(sim, [b], { node: { datacenter: "west" } });
   assert.equal(a.members().find((it) => it.id === "b").datacenter, "west");
@@ -82,7 +82,7 @@ scenario("peers see a changed machine", once, async (sim) => {
   assert.equal(a.get(peers).get("b").machine, "box-7");
 });
 
-scenario("the Raft group follows a changed number of voters", once, async (sim) => {
+extendedScenario("the Raft group follows a changed number of voters", once, async (sim) => {
   const nodes = await start(sim, { voters: 1 });
   await reload(sim, nodes, { plugins: { raft: { voters: 3 } } });
   assert.equal((await nodes[0].get(coordination).status()).voters.length, 3);

@@ -5,7 +5,7 @@ import { bulk, maintenance, views } from "../../../core/mod.ts";
 import { defineQueue, defineService, type Node } from "../../../mod.ts";
 import type { NodeMaintenance } from "../../../plugins/operations/admin/maintenance/node_maintenance.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { RenderFarm, startSupervised } from "../services/render_farm.ts";
 
 const once = { seeds: 1, runs: 1 } as const;
@@ -51,7 +51,7 @@ async function start(sim: Simulation) {
   return { hub, worker, events, work, client: hub.client(oven, { timeout: "1h" }) };
 }
 
-scenario("a rolling restart under a backlog repeats nothing", { seeds: 3 }, async (sim) => {
+extendedScenario("a rolling restart under a backlog repeats nothing", { seeds: 3 }, async (sim) => {
   const farm = await RenderFarm.start(sim);
   const renders = farm.render(84);
   await sim.run(10_000);
@@ -73,38 +73,42 @@ scenario("a restart waits for the calls that its node has made", once, async (si
   assert.deepEqual(await renders, []);
 });
 
-scenario("a restart waits for each kind of work, and the node serves on", once, async (sim) => {
-  const { hub, worker, events, work, client } = await start(sim);
-  worker.value.cron("report", "* * * * *", () => work("run", 100_000));
-  await sim.until(() => events.includes("run began"), 70_000);
-  await hub.queue(builds).add(120_000);
-  const done = [
-    client.bake(110_000),
-    hub.get(bulk).send("worker", "film", () => ReadableStream.from([new Uint8Array(1)])),
-  ];
-  Array.fromAsync(client.watch()).catch(() => {});
-  await sim.until(() => events.length === 4);
-  const waits: unknown[] = [];
-  let isBack = false;
-  const restart = hub.cluster.rollingRestart({
-    only: ["worker"],
-    onProgress: ({ waitingFor }) => waits.push(waitingFor),
-  }).finally(() => isBack = true);
-  await sim.run(2000);
-  await hub.queue(builds).add(1);
-  const sinceMs = sim.now;
-  while (!isBack) await client.bake(300, { timeout: "10s" });
-  await Promise.all([restart, ...done]);
-  assert.ok(sim.now - sinceMs < 140_000, "short calls have delayed the restart");
-  for (const kind of ["call", "job", "cron run", "transfer"]) {
-    assert.match(`${waits[0]}`, RegExp(kind));
-  }
-  assert.deepEqual(events.slice(4), [
-    ...["transfer", "run", "call", "job 120000"].map((it) => `${it} ended`),
-    ...["job 1 began", "job 1 ended"],
-  ]);
-  assert.deepEqual(abortedWork(sim), []);
-});
+extendedScenario(
+  "a restart waits for each kind of work, and the node serves on",
+  once,
+  async (sim) => {
+    const { hub, worker, events, work, client } = await start(sim);
+    worker.value.cron("report", "* * * * *", () => work("run", 100_000));
+    await sim.until(() => events.includes("run began"), 70_000);
+    await hub.queue(builds).add(120_000);
+    const done = [
+      client.bake(110_000),
+      hub.get(bulk).send("worker", "film", () => ReadableStream.from([new Uint8Array(1)])),
+    ];
+    Array.fromAsync(client.watch()).catch(() => {});
+    await sim.until(() => events.length === 4);
+    const waits: unknown[] = [];
+    let isBack = false;
+    const restart = hub.cluster.rollingRestart({
+      only: ["worker"],
+      onProgress: ({ waitingFor }) => waits.push(waitingFor),
+    }).finally(() => isBack = true);
+    await sim.run(2000);
+    await hub.queue(builds).add(1);
+    const sinceMs = sim.now;
+    while (!isBack) await client.bake(300, { timeout: "10s" });
+    await Promise.all([restart, ...done]);
+    assert.ok(sim.now - sinceMs < 140_000, "short calls have delayed the restart");
+    for (const kind of ["call", "job", "cron run", "transfer"]) {
+      assert.match(`${waits[0]}`, RegExp(kind));
+    }
+    assert.deepEqual(events.slice(4), [
+      ...["transfer", "run", "call", "job 120000"].map((it) => `${it} ended`),
+      ...["job 1 began", "job 1 ended"],
+    ]);
+    assert.deepEqual(abortedWork(sim), []);
+  },
+);
 
 scenario("a restart goes on after its wait, and says what that cuts off", once, async (sim) => {
   const { hub, events, client } = await start(sim);

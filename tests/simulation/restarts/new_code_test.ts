@@ -6,7 +6,7 @@ import { catalog } from "../../../plugins/catalog/mod.ts";
 import { defineSession, type Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { sampled } from "../../harness/seeds.ts";
-import { scenario, work } from "../harness.ts";
+import { extendedScenario, scenario, work } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1 };
 
@@ -53,7 +53,7 @@ async function deploy(sim: Simulation, nodes: readonly SimNode<Node>[]): Promise
   return nodes.flatMap((it) => it.value.health().reasons);
 }
 
-scenario("it goes on while a new session type has only one copy", once, async (sim) => {
+extendedScenario("it goes on while a new session type has only one copy", once, async (sim) => {
   let isDeployed = false;
   const nodes = await start(sim, (node) => void (isDeployed && hostUsers(node)));
   isDeployed = true;
@@ -72,55 +72,63 @@ async function deployUniqueIndex(sim: Simulation, emailOf: (at: number) => strin
   return await deploy(sim, nodes);
 }
 
-scenario("it goes on when a new unique index finds duplicates", once, async (sim) => {
+extendedScenario("it goes on when a new unique index finds duplicates", once, async (sim) => {
   assert.match(`${await deployUniqueIndex(sim, (at) => `e${at % 30}`)}`, /has duplicates/);
 });
 
-scenario("it stops when a new index cannot hold the sessions", once, async (sim) => {
+extendedScenario("it stops when a new index cannot hold the sessions", once, async (sim) => {
   await assert.rejects(deployUniqueIndex(sim, (at) => `${at}`.repeat(2000)), {
     code: "timeout",
     message: /"b" to be healthy.*cannot hold a session/,
   });
 });
 
-scenario("an absent voter does not excuse broken code on the Raft leader", once, async (sim) => {
-  let indexes = {};
-  let user;
-  const plugins = { static: { seeds: ["a:7000"] }, raft: true };
-  const nodes = await start(sim, (node) => void (user = hostUsers(node, indexes)));
-  for (const name of "de") await sim.node(name, simulatedNode({ plugins }));
-  for (let at = 0; at < 60; at++) {
-    await nodes[0].value.session(user, `u${at}`).setEmail(`${at}`.repeat(2000));
-  }
-  await sim.run(15_000);
-  await sim.stop("e");
-  await sim.run(10_000);
-  assert.match(`${nodes[0].value.health().reasons}`, /voters are unreachable/);
-  indexes = { byEmail: { on: ["email"], unique: true } };
-  const options = { only: ["a", "c"], delay: "30s", timeout: "45s" };
-  await assert.rejects(nodes[1].value.cluster.rollingRestart(options), {
-    message: /"a" to be healthy.*cannot hold a session/,
-  });
-});
+extendedScenario(
+  "an absent voter does not excuse broken code on the Raft leader",
+  once,
+  async (sim) => {
+    let indexes = {};
+    let user;
+    const plugins = { static: { seeds: ["a:7000"] }, raft: true };
+    const nodes = await start(sim, (node) => void (user = hostUsers(node, indexes)));
+    for (const name of "de") await sim.node(name, simulatedNode({ plugins }));
+    for (let at = 0; at < 60; at++) {
+      await nodes[0].value.session(user, `u${at}`).setEmail(`${at}`.repeat(2000));
+    }
+    await sim.run(15_000);
+    await sim.stop("e");
+    await sim.run(10_000);
+    assert.match(`${nodes[0].value.health().reasons}`, /voters are unreachable/);
+    indexes = { byEmail: { on: ["email"], unique: true } };
+    const options = { only: ["a", "c"], delay: "30s", timeout: "45s" };
+    await assert.rejects(nodes[1].value.cluster.rollingRestart(options), {
+      message: /"a" to be healthy.*cannot hold a session/,
+    });
+  },
+);
 
-scenario("it stops at other shards, also on a node that was degraded", once, async (sim) => {
-  let shards = 6;
-  const indexes = {};
-  let user;
-  const nodes = await start(sim, (node) => void (user = hostUsers(node, indexes, shards)));
-  for (let at = 0; at < 60; at++) await nodes[0].value.session(user, `u${at}`).setEmail("same");
-  indexes.byEmail = { on: ["email"], unique: true };
-  await deploy(sim, nodes);
-  assert.equal(nodes[1].value.health().status, "degraded");
-  shards = 7;
-  await assert.rejects(deploy(sim, nodes), {
-    code: "timeout",
-    message: /"b" .*with 7 shards/,
-    remedy: /go back to the previous version.*--only b,c,a/,
-  });
-  shards = 6;
-  assert.doesNotMatch(`${await deploy(sim, nodes)}`, /7 shards/);
-});
+extendedScenario(
+  "it stops at other shards, also on a node that was degraded",
+  once,
+  async (sim) => {
+    let shards = 6;
+    const indexes = {};
+    let user;
+    const nodes = await start(sim, (node) => void (user = hostUsers(node, indexes, shards)));
+    for (let at = 0; at < 60; at++) await nodes[0].value.session(user, `u${at}`).setEmail("same");
+    indexes.byEmail = { on: ["email"], unique: true };
+    await deploy(sim, nodes);
+    assert.equal(nodes[1].value.health().status, "degraded");
+    shards = 7;
+    await assert.rejects(deploy(sim, nodes), {
+      code: "timeout",
+      message: /"b" .*with 7 shards/,
+      remedy: /go back to the previous version.*--only b,c,a/,
+    });
+    shards = 6;
+    assert.doesNotMatch(`${await deploy(sim, nodes)}`, /7 shards/);
+  },
+);
 
 /** Starts a cluster, and restarts some nodes by hand with another number of shards. */
 async function startWithMistake(sim: Simulation, mistaken: string) {
@@ -140,16 +148,20 @@ async function startWithMistake(sim: Simulation, mistaken: string) {
   return { nodes, write };
 }
 
-scenario("a host whose shards are out names the node with other shards", once, async (sim) => {
-  const { nodes } = await startWithMistake(sim, "bc");
-  await sim.run(15_000);
-  assert.match(
-    `${nodes[0].value.health().reasons}`,
-    /some nodes answer but do not host "user"; check their health first: "b", "c"/,
-  );
-});
+extendedScenario(
+  "a host whose shards are out names the node with other shards",
+  once,
+  async (sim) => {
+    const { nodes } = await startWithMistake(sim, "bc");
+    await sim.run(15_000);
+    assert.match(
+      `${nodes[0].value.health().reasons}`,
+      /some nodes answer but do not host "user"; check their health first: "b", "c"/,
+    );
+  },
+);
 
-scenario("it repairs the node with other shards first", once, async (sim) => {
+extendedScenario("it repairs the node with other shards first", once, async (sim) => {
   const { nodes } = await startWithMistake(sim, "c");
   const { restarted } = await nodes[0].value.cluster.rollingRestart();
   assert.deepEqual(restarted, ["c", "b"]);
@@ -168,33 +180,41 @@ scenario(
 );
 
 for (const mistaken of sampled(["abc", "acb", "bac", "bca", "cab", "cba", "bc", "cb"])) {
-  scenario(`it repairs other shards that were deployed to ${mistaken}`, once, async (sim) => {
-    const { nodes, write } = await startWithMistake(sim, mistaken);
-    assert.deepEqual(await deploy(sim, nodes), []);
-    await write();
-  });
+  extendedScenario(
+    `it repairs other shards that were deployed to ${mistaken}`,
+    once,
+    async (sim) => {
+      const { nodes, write } = await startWithMistake(sim, mistaken);
+      assert.deepEqual(await deploy(sim, nodes), []);
+      await write();
+    },
+  );
 }
 
 for (const mistaken of ["b", "c"]) {
-  scenario(`broken code stops at "${mistaken}", which had other shards`, once, async (sim) => {
-    let shards = 6;
-    const indexes = {};
-    let user;
-    const nodes = await start(sim, (node) => void (user = hostUsers(node, indexes, shards)));
-    for (let at = 0; at < 60; at++) {
-      await nodes[0].value.session(user, `u${at}`).setEmail(`${at}`.repeat(2000));
-    }
-    shards = 7;
-    const only = [mistaken];
-    await assert.rejects(nodes[0].value.cluster.rollingRestart({ only }), { code: "timeout" });
-    shards = 6;
-    indexes.byEmail = { on: ["email"], unique: true };
-    const message = new RegExp(`"${mistaken}" to be healthy.*cannot hold a session`);
-    await assert.rejects(deploy(sim, nodes), { code: "timeout", message });
-  });
+  extendedScenario(
+    `broken code stops at "${mistaken}", which had other shards`,
+    once,
+    async (sim) => {
+      let shards = 6;
+      const indexes = {};
+      let user;
+      const nodes = await start(sim, (node) => void (user = hostUsers(node, indexes, shards)));
+      for (let at = 0; at < 60; at++) {
+        await nodes[0].value.session(user, `u${at}`).setEmail(`${at}`.repeat(2000));
+      }
+      shards = 7;
+      const only = [mistaken];
+      await assert.rejects(nodes[0].value.cluster.rollingRestart({ only }), { code: "timeout" });
+      shards = 6;
+      indexes.byEmail = { on: ["email"], unique: true };
+      const message = new RegExp(`"${mistaken}" to be healthy.*cannot hold a session`);
+      await assert.rejects(deploy(sim, nodes), { code: "timeout", message });
+    },
+  );
 }
 
-scenario("a node is judged by its health at its own turn", once, async (sim) => {
+extendedScenario("a node is judged by its health at its own turn", once, async (sim) => {
   let shards = 6;
   const indexes = {};
   let user;
@@ -236,7 +256,7 @@ scenario(
   },
 );
 
-scenario("it repairs a node whose program waits for other shards", once, async (sim) => {
+extendedScenario("it repairs a node whose program waits for other shards", once, async (sim) => {
   let shards = 6;
   const nodes: SimNode<Node>[] = [];
   for (const id of ["a", "b", "c"]) {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineService, defineSession, type Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1 };
 const text = z.string();
@@ -115,33 +115,37 @@ async function request(node: Node, program: Program, key: string, edits: number)
   });
 }
 
-scenario("expand, switch and contract fail no request and lose no edit", once, async (sim) => {
-  const { nodes, serving, deploy } = await start(sim);
-  const edits = new Map<string, number>();
-  const failures: unknown[] = [];
-  let isDone = false;
-  const load = [0, 1, 2].map(async (user) => {
-    for (let round = 0; !isDone; round++) {
-      const key = `${user}/${Math.floor(round / 10)}`;
-      const ready = [...serving.keys()].filter((it) => it.ready);
-      const node = ready[(user + round) % ready.length];
-      const count = edits.get(key) ?? 0;
-      const failure = await node.client(front).edit([key, count], { node: node.id });
-      if (failure === undefined) edits.set(key, count + 1);
-      else failures.push(failure);
-      await sim.run(500);
-    }
-  });
-  await sim.run(5000);
-  await deploy(expanded);
-  await nodes[0].value.sessions(expanded.post).updateMany({ prefix: "" }, (state) => {
-    state.summary = state.description;
-  });
-  for (const program of [switched, expanded, switched, contracted]) await deploy(program);
-  isDone = true;
-  await Promise.all(load);
-  assert.deepEqual(failures, []);
-  const stored = await Array.fromAsync(nodes[0].value.sessions(contracted.post).list());
-  assert.deepEqual(new Map(stored.map((it) => [it.key, Number(it.state.summary)])), edits);
-  assert.deepEqual(nodes.flatMap((it) => it.value.health().reasons), []);
-});
+extendedScenario(
+  "expand, switch and contract fail no request and lose no edit",
+  once,
+  async (sim) => {
+    const { nodes, serving, deploy } = await start(sim);
+    const edits = new Map<string, number>();
+    const failures: unknown[] = [];
+    let isDone = false;
+    const load = [0, 1, 2].map(async (user) => {
+      for (let round = 0; !isDone; round++) {
+        const key = `${user}/${Math.floor(round / 10)}`;
+        const ready = [...serving.keys()].filter((it) => it.ready);
+        const node = ready[(user + round) % ready.length];
+        const count = edits.get(key) ?? 0;
+        const failure = await node.client(front).edit([key, count], { node: node.id });
+        if (failure === undefined) edits.set(key, count + 1);
+        else failures.push(failure);
+        await sim.run(500);
+      }
+    });
+    await sim.run(5000);
+    await deploy(expanded);
+    await nodes[0].value.sessions(expanded.post).updateMany({ prefix: "" }, (state) => {
+      state.summary = state.description;
+    });
+    for (const program of [switched, expanded, switched, contracted]) await deploy(program);
+    isDone = true;
+    await Promise.all(load);
+    assert.deepEqual(failures, []);
+    const stored = await Array.fromAsync(nodes[0].value.sessions(contracted.post).list());
+    assert.deepEqual(new Map(stored.map((it) => [it.key, Number(it.state.summary)])), edits);
+    assert.deepEqual(nodes.flatMap((it) => it.value.health().reasons), []);
+  },
+);

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { logged } from "../queues/fixture.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
@@ -67,30 +67,34 @@ const ends = {
 };
 
 for (const [how, end] of Object.entries(ends)) {
-  scenario(`a cache and a region start empty after their workers ${how}`, once, async (sim) => {
-    const hasGossip = how !== "crash";
-    const it = await Deployment.start(sim, { hasGossip });
-    const options = { bytes: 4096, ifLost: "empty", requireBackup: true };
-    const openOn = (name) =>
-      new Promise((resolve) => it.nodes[name].value.hostRegion("tally", options, resolve));
-    const before = await openOn("old1");
-    before.bytes[0] = 7;
-    await before.commit();
+  extendedScenario(
+    `a cache and a region start empty after their workers ${how}`,
+    once,
+    async (sim) => {
+      const hasGossip = how !== "crash";
+      const it = await Deployment.start(sim, { hasGossip });
+      const options = { bytes: 4096, ifLost: "empty", requireBackup: true };
+      const openOn = (name) =>
+        new Promise((resolve) => it.nodes[name].value.hostRegion("tally", options, resolve));
+      const before = await openOn("old1");
+      before.bytes[0] = 7;
+      await before.commit();
 
-    await end(it);
-    await it.add("new1", "new2");
-    const sinceMs = sim.now;
-    const opened = openOn("new1");
-    await sim.run(30_000);
-    assert.equal(await it.hit(), 1);
-    assert.equal((await opened).bytes[0], 0);
-    assert.ok(sim.now - sinceMs < (hasGossip ? 120_000 : 450_000));
-    await sim.until(
-      () => ["a", "new1", "new2"].every((name) => it.health(name).status === "healthy"),
-      60_000,
-    );
-    assert.equal(it.health("new2").waitingFor, undefined);
-  });
+      await end(it);
+      await it.add("new1", "new2");
+      const sinceMs = sim.now;
+      const opened = openOn("new1");
+      await sim.run(30_000);
+      assert.equal(await it.hit(), 1);
+      assert.equal((await opened).bytes[0], 0);
+      assert.ok(sim.now - sinceMs < (hasGossip ? 120_000 : 450_000));
+      await sim.until(
+        () => ["a", "new1", "new2"].every((name) => it.health(name).status === "healthy"),
+        60_000,
+      );
+      assert.equal(it.health("new2").waitingFor, undefined);
+    },
+  );
 }
 
 scenario(
@@ -122,7 +126,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "a host that is cut off from running members does not empty their shards",
   once,
   async (sim) => {
@@ -159,7 +163,7 @@ scenario("an ephemeral worker that stops does not claim to be expected back", on
   assert.match(logged(sim, /ephemeral node stops/)[0].holdings, /shards? of "cache"/);
 });
 
-scenario(
+extendedScenario(
   "a worker that is cut off from a region's holders does not empty it",
   once,
   async (sim) => {

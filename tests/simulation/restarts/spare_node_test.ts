@@ -4,7 +4,7 @@ import { z } from "zod";
 import { nodeRemoval } from "../../../core/mod.ts";
 import { defineSession, type Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
 const counter = defineSession("counter", {
@@ -66,7 +66,7 @@ for (
     ["host", "axyz", "xyz", /"x" to get a spare copy of 4 shards of "counter"/],
   ] as const
 ) {
-  scenario(`it waits for a dead ${what}, unless it is forced`, once, async (sim) => {
+  extendedScenario(`it waits for a dead ${what}, unless it is forced`, once, async (sim) => {
     const { nodes, restart, stopped, warnings } = await start(sim, names, hosts);
     const dead = nodes[names.at(-1)!];
     const only = [names[1]];
@@ -92,7 +92,7 @@ scenario("a voter need not wait if a learner can take its vote", once, async (si
   assert.deepEqual((await restart({ only: ["b", "d"] })).restarted.toSorted(), ["b", "d"]);
 });
 
-scenario("health waits until a stopped host's copies are rebuilt", once, async (sim) => {
+extendedScenario("health waits until a stopped host's copies are rebuilt", once, async (sim) => {
   const { nodes } = await start(sim, "awxyz", "wxyz");
   const isWaiting = () => [..."wxy"].some((it) => nodes[it].value.health().waitingFor);
   await nodes.z.stop();
@@ -130,7 +130,7 @@ scenario("nodes that hold nothing restart first", once, async (sim) => {
   assert.deepEqual((await restart({ only: [..."bcx"] })).restarted, [..."xcb"]);
 });
 
-scenario("it does not wait for a voter and host that was removed", once, async (sim) => {
+extendedScenario("it does not wait for a voter and host that was removed", once, async (sim) => {
   const { nodes, restart } = await start(sim, "abc", "abc");
   nodes.a.value.hostRegion("orders", { bytes: 4096 }, () => {});
   await sim.run(2000);
@@ -140,7 +140,7 @@ scenario("it does not wait for a voter and host that was removed", once, async (
   assert.deepEqual((await restart({ only: ["b"] })).restarted, ["b"]);
 });
 
-scenario("it waits for a datacenter that minDatacenters needs", once, async (sim) => {
+extendedScenario("it waits for a datacenter that minDatacenters needs", once, async (sim) => {
   const datacenters = { v: "west", w: "west", x: "north", y: "east", z: "east" };
   const { nodes, restart } = await start(
     sim,
@@ -154,14 +154,14 @@ scenario("it waits for a datacenter that minDatacenters needs", once, async (sim
   await assert.rejects(restart({ only: ["x"] }), /to get a spare copy/);
 });
 
-scenario("it waits for two hosts that have died together", once, async (sim) => {
+extendedScenario("it waits for two hosts that have died together", once, async (sim) => {
   const { nodes, restart } = await start(sim, "awxyz", "wxyz");
   for (const name of "yz") nodes[name].crash();
   await sim.run(60_000);
   await assert.rejects(restart({ only: ["x"] }), /to get a spare copy/);
 });
 
-scenario("it waits for the other host of a second datacenter", once, async (sim) => {
+extendedScenario("it waits for the other host of a second datacenter", once, async (sim) => {
   const datacenters = { w: "west", x: "west", y: "east", z: "east" };
   const config = { copies: 4, minDatacenters: 2 };
   const { nodes, restart } = await start(sim, "awxyz", "wxyz", config, datacenters);

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { admin } from "../../../core/contracts/admin.ts";
 import { backups } from "../../../core/contracts/backups.ts";
 import { NonRetryableError } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { Cluster, hostOrders, once, queueOf } from "../queues/fixture.ts";
 import { flow, throwing, workflowOf } from "../workflows/fixture.ts";
@@ -46,21 +46,25 @@ scenario("the status has failures, the oldest job and the last whole backup", on
   assert.equal((await statusOf(node)).lastBackup.isScheduled, false);
 });
 
-scenario("without a quorum, the status says in time what it cannot read", once, async (sim) => {
-  const cluster = await Cluster.start(sim, "abc", (node) => node.host(flow, giveUp), plugins);
-  const { node } = cluster;
-  await node.queue(mails).add(null);
-  await assertHeals(sim, cluster.hosts); // A new shard with its only copy on a needs no quorum.
-  sim.crash("b");
-  sim.crash("c");
-  await sim.run(3000);
-  let status;
-  statusOf(node).then((it) => status = it);
-  await sim.run(2000);
-  const parts = status.unavailable.map((it) => it.part);
-  assert.deepEqual(parts.sort(), ["backups", "cron", "queues", "sessions", "workflows"]);
-  assert.deepEqual(Object.keys(status), ["unavailable"]);
-});
+extendedScenario(
+  "without a quorum, the status says in time what it cannot read",
+  once,
+  async (sim) => {
+    const cluster = await Cluster.start(sim, "abc", (node) => node.host(flow, giveUp), plugins);
+    const { node } = cluster;
+    await node.queue(mails).add(null);
+    await assertHeals(sim, cluster.hosts); // A new shard with its only copy on a needs no quorum.
+    sim.crash("b");
+    sim.crash("c");
+    await sim.run(3000);
+    let status;
+    statusOf(node).then((it) => status = it);
+    await sim.run(2000);
+    const parts = status.unavailable.map((it) => it.part);
+    assert.deepEqual(parts.sort(), ["backups", "cron", "queues", "sessions", "workflows"]);
+    assert.deepEqual(Object.keys(status), ["unavailable"]);
+  },
+);
 
 scenario("a single host in a cluster says once that it has only one copy", once, async (sim) => {
   const cluster = await Cluster.start(sim, "a", (node) => {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { CallError, defineService, type Node, type ServeOptions } from "../../../mod.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { RenderFarm } from "./render_farm.ts";
 
 const once = { seeds: 1, runs: 1 } as const;
@@ -42,16 +42,20 @@ async function start(sim: Simulation, ...limits: ServeOptions["concurrency"][]) 
   return { front, client: front.client(press, { timeout: "10m" }), servers, started, addServer };
 }
 
-scenario("workers of 1, 4 and 16 places stay busy under a backlog", { seeds: 3 }, async (sim) => {
-  const farm = await RenderFarm.start(sim);
-  const renders = farm.render(105);
-  await sim.run(1000);
-  const usage = await farm.measureUsage(4 * 60_000);
-  assert.ok(usage >= 0.99, `${usage} of the places were in use`);
-  assert.deepEqual(await renders, []);
-  farm.assertEachRanOnce();
-  assert.deepEqual(farm.peaks, { small: 1, medium: 4, large: 16 });
-});
+extendedScenario(
+  "workers of 1, 4 and 16 places stay busy under a backlog",
+  { seeds: 3 },
+  async (sim) => {
+    const farm = await RenderFarm.start(sim);
+    const renders = farm.render(105);
+    await sim.run(1000);
+    const usage = await farm.measureUsage(4 * 60_000);
+    assert.ok(usage >= 0.99, `${usage} of the places were in use`);
+    assert.deepEqual(await renders, []);
+    farm.assertEachRanOnce();
+    assert.deepEqual(farm.peaks, { small: 1, medium: 4, large: 16 });
+  },
+);
 
 scenario("no call waits while a place is free", { seeds: 3 }, async (sim) => {
   const farm = await RenderFarm.start(sim);

@@ -1,13 +1,13 @@
 // Datacenters that are uneven, flap, or have their requirement changed while they run.
 import assert from "node:assert/strict";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { counter, Datacenters } from "./three_datacenters.ts";
 
 const once = { seeds: 1, runs: 1, maxVirtualMs: 3_600_000 } as const;
 const uneven = ["ams1", "ams2", "ams3", "nyc1", "sfo1"];
 const keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
-scenario(
+extendedScenario(
   "three voters survive the loss of the datacenter with most full nodes",
   once,
   async (sim) => {
@@ -21,7 +21,7 @@ scenario(
   },
 );
 
-scenario("a host that flapped returns once its datacenter is needed", once, async (sim) => {
+extendedScenario("a host that flapped returns once its datacenter is needed", once, async (sim) => {
   const config = () => ({ plugins: { "replication-log": { minDatacenters: 2 } } });
   const world = await Datacenters.start(sim, { names: uneven, roundTripMs: 80, config });
   await sim.run(15_000);

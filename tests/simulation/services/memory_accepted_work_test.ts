@@ -9,7 +9,7 @@ import {
   type Node,
 } from "../../../mod.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { sleep } from "../queues/fixture.ts";
 import { FakeMemory } from "./fake_memory.ts";
 
@@ -114,28 +114,34 @@ scenario("jobs on another node outlast a shortage", once, async (sim) => {
   }
 });
 
-scenario("steps, transactions, undos, jobs and children of runs outlast it", once, async (sim) => {
-  const pair = await Pair.start(sim);
-  const { host, worker } = pair;
-  const add = (key: string) => host.session(counter, key).add(1);
-  worker.work(laterJobs, (input) => input);
-  await host.host(child, (input) => input).whenReady();
-  await host.host(flow, async (input, run) => {
-    await run.sleep("nap", "2s");
-    if (input === 0) return await run.step("add", () => add("step"));
-    if (input === 1) return await run.transaction("add", (tx) => tx.session(counter, "tx").add(1));
-    if (input === 2) return await run.job("job", laterJobs, 1);
-    if (input === 3) return await run.child("child", child, 1);
-    await run.step("first", () => 1, { undo: () => add("undo") });
-    throw new Error("rolled back");
-  }).whenReady();
-  const runs = await Promise.all(
-    [0, 1, 2, 3, 4].map((it) => host.workflow(flow, `${it}`).start(it)),
-  );
-  await pair.shortage(undefined, 10);
-  assert.equal(await pair.count("undo"), 1);
-  for (const run of runs.slice(0, 4)) assert.equal(await run.result(), 1);
-});
+extendedScenario(
+  "steps, transactions, undos, jobs and children of runs outlast it",
+  once,
+  async (sim) => {
+    const pair = await Pair.start(sim);
+    const { host, worker } = pair;
+    const add = (key: string) => host.session(counter, key).add(1);
+    worker.work(laterJobs, (input) => input);
+    await host.host(child, (input) => input).whenReady();
+    await host.host(flow, async (input, run) => {
+      await run.sleep("nap", "2s");
+      if (input === 0) return await run.step("add", () => add("step"));
+      if (input === 1) {
+        return await run.transaction("add", (tx) => tx.session(counter, "tx").add(1));
+      }
+      if (input === 2) return await run.job("job", laterJobs, 1);
+      if (input === 3) return await run.child("child", child, 1);
+      await run.step("first", () => 1, { undo: () => add("undo") });
+      throw new Error("rolled back");
+    }).whenReady();
+    const runs = await Promise.all(
+      [0, 1, 2, 3, 4].map((it) => host.workflow(flow, `${it}`).start(it)),
+    );
+    await pair.shortage(undefined, 10);
+    assert.equal(await pair.count("undo"), 1);
+    for (const run of runs.slice(0, 4)) assert.equal(await run.result(), 1);
+  },
+);
 
 scenario("a timer with attempts outlasts it", once, async (sim) => {
   const pair = await Pair.start(sim);

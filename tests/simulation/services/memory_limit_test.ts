@@ -16,7 +16,7 @@ import {
 } from "../../../mod.ts";
 import { defaultShards } from "../../../plugins/data/workflows/state/shard_keys.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { FakeMemory } from "./fake_memory.ts";
 
 const once = { seeds: 1, runs: 1, maxVirtualMs: 3_600_000 } as const;
@@ -239,24 +239,28 @@ scenario("inputs of running calls take at most their share of the limit", once, 
   assert.equal(calls.filter((it) => it.status === "fulfilled").length, 6);
 });
 
-scenario("such a node still replicates and drains, while others serve", once, async (sim) => {
-  const cluster = await Cluster.start(sim, "abc");
-  const { user, hosts } = cluster;
-  const keys = Array.from({ length: 12 }, (_, at) => `key-${at}`);
-  const addToAll = () => Promise.allSettled(keys.map((it) => user.session(counter, it).add(1)));
-  await user.session(counter, keys[0]).read();
-  const routes = user.get(replicationLog).routes("counter");
-  const owner = routes.owner(routes.shardOf(keys[0]));
-  const place = hosts.findIndex((it) => it.name === owner);
-  cluster.memories[place].liveMiB = 380;
-  await sim.run(100);
-  for (let call = 0; call < 20; call++) assert.notEqual(await user.client(echo).who(), owner);
-  const first = await addToAll();
-  assert.deepEqual(new Set(first.map((it) => it.status)), new Set(["fulfilled", "rejected"]));
-  await hosts[place].value.drain();
-  const totals = (await addToAll()).map((it) => it.status === "fulfilled" && it.value);
-  assert.deepEqual(totals, first.map((it) => it.status === "fulfilled" ? 2 : 1));
-});
+extendedScenario(
+  "such a node still replicates and drains, while others serve",
+  once,
+  async (sim) => {
+    const cluster = await Cluster.start(sim, "abc");
+    const { user, hosts } = cluster;
+    const keys = Array.from({ length: 12 }, (_, at) => `key-${at}`);
+    const addToAll = () => Promise.allSettled(keys.map((it) => user.session(counter, it).add(1)));
+    await user.session(counter, keys[0]).read();
+    const routes = user.get(replicationLog).routes("counter");
+    const owner = routes.owner(routes.shardOf(keys[0]));
+    const place = hosts.findIndex((it) => it.name === owner);
+    cluster.memories[place].liveMiB = 380;
+    await sim.run(100);
+    for (let call = 0; call < 20; call++) assert.notEqual(await user.client(echo).who(), owner);
+    const first = await addToAll();
+    assert.deepEqual(new Set(first.map((it) => it.status)), new Set(["fulfilled", "rejected"]));
+    await hosts[place].value.drain();
+    const totals = (await addToAll()).map((it) => it.status === "fulfilled" && it.value);
+    assert.deepEqual(totals, first.map((it) => it.status === "fulfilled" ? 2 : 1));
+  },
+);
 
 scenario("it refuses changes, jobs and runs, and finishes accepted ones", once, async (sim) => {
   const cluster = await Cluster.start(sim, "a");

@@ -6,7 +6,7 @@ import { coordination } from "../../../core/contracts/coordination.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { defineService, defineTable, type Node } from "../../../mod.ts";
 import type { SimNode, Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { offer } from "../overload.ts";
 import { list, once, SessionWorld } from "../sessions/fixture.ts";
 
@@ -98,16 +98,29 @@ async function checkOverload(
   assert.deepEqual(await rolesOf(world.caller.value), roles);
 }
 
-scenario("of a worker's mixed overload, what does not fit is refused", once, async (sim) => {
-  const world = await start(sim);
-  await checkOverload(world, [world.caller], { calls: 1.5 * linkRate, puts: 1.5 * linkRate }, 0.7);
-});
+extendedScenario(
+  "of a worker's mixed overload, what does not fit is refused",
+  once,
+  async (sim) => {
+    const world = await start(sim);
+    await checkOverload(
+      world,
+      [world.caller],
+      { calls: 1.5 * linkRate, puts: 1.5 * linkRate },
+      0.7,
+    );
+  },
+);
 
-scenario("hosts that overload each other keep their leader and copies", once, async (sim) => {
-  const world = await start(sim);
-  // The links also carry the copies of the puts, so they have less room than this.
-  await checkOverload(world, world.hosts, { calls: linkRate, puts: 5 }, 0.7);
-});
+extendedScenario(
+  "hosts that overload each other keep their leader and copies",
+  once,
+  async (sim) => {
+    const world = await start(sim);
+    // The links also carry the copies of the puts, so they have less room than this.
+    await checkOverload(world, world.hosts, { calls: linkRate, puts: 5 }, 0.7);
+  },
+);
 
 scenario(
   "a path that has become longer soon carries as many calls as before",

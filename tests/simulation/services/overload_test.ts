@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { linkUp, peers } from "../../../core/contracts/peers.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { LargeCluster } from "../large_cluster.ts";
 
 const size = 12;
@@ -34,32 +34,40 @@ async function starve(sim: Simulation, cluster: LargeCluster, ms: number, longes
   }));
 }
 
-scenario("overload causes no verdicts and few warnings, and then it ends", once, async (sim) => {
-  const cluster = new LargeCluster(sim);
-  await cluster.coldStart(size);
-  using seen = watch(sim, cluster);
-  await starve(sim, cluster, 60_000, 4000);
-  assert.equal(seen.counts.failed, 0);
-  const warnings = seen.lines().filter((it) => it.level === "warn");
-  assert.ok(warnings.length <= 5 * size, `${warnings.length} warnings`);
-  await sim.run(15_000);
-  await cluster.check();
-  const { suspected } = seen.counts;
-  await sim.run(10_000);
-  assert.deepEqual(seen.counts, { suspected, failed: 0 });
-});
+extendedScenario(
+  "overload causes no verdicts and few warnings, and then it ends",
+  once,
+  async (sim) => {
+    const cluster = new LargeCluster(sim);
+    await cluster.coldStart(size);
+    using seen = watch(sim, cluster);
+    await starve(sim, cluster, 60_000, 4000);
+    assert.equal(seen.counts.failed, 0);
+    const warnings = seen.lines().filter((it) => it.level === "warn");
+    assert.ok(warnings.length <= 5 * size, `${warnings.length} warnings`);
+    await sim.run(15_000);
+    await cluster.check();
+    const { suspected } = seen.counts;
+    await sim.run(10_000);
+    assert.deepEqual(seen.counts, { suspected, failed: 0 });
+  },
+);
 
-scenario("a cluster settles after a join, a lost third and a partition", once, async (sim) => {
-  const cluster = new LargeCluster(sim);
-  await cluster.coldStart(size);
-  await sim.run(10_000); // Until all three sclerotia vote.
-  await cluster.joinOne();
-  await cluster.loseAThird();
-  await cluster.partitionAndHeal();
-  await cluster.check();
-});
+extendedScenario(
+  "a cluster settles after a join, a lost third and a partition",
+  once,
+  async (sim) => {
+    const cluster = new LargeCluster(sim);
+    await cluster.coldStart(size);
+    await sim.run(10_000); // Until all three sclerotia vote.
+    await cluster.joinOne();
+    await cluster.loseAThird();
+    await cluster.partitionAndHeal();
+    await cluster.check();
+  },
+);
 
-scenario("workers do not redial a seed that is only slow", once, async (sim) => {
+extendedScenario("workers do not redial a seed that is only slow", once, async (sim) => {
   const cluster = new LargeCluster(sim);
   await cluster.coldStart(20);
   await sim.run(20_000);
@@ -80,7 +88,7 @@ scenario("workers do not redial a seed that is only slow", once, async (sim) => 
   assert.ok(cluster.workers.every((it) => it.value.get(peers).link(seed.name) !== undefined));
 });
 
-scenario("a join costs a seed about one spore message per link", once, async (sim) => {
+extendedScenario("a join costs a seed about one spore message per link", once, async (sim) => {
   const cluster = new LargeCluster(sim);
   await cluster.coldStart(30);
   await sim.run(21_000);
@@ -93,7 +101,7 @@ scenario("a join costs a seed about one spore message per link", once, async (si
   assert.ok(perLink >= 1 && perLink < 3, `${perLink} messages per link, in both directions`);
 });
 
-scenario("spores reach all workers while every seed is down", once, async (sim) => {
+extendedScenario("spores reach all workers while every seed is down", once, async (sim) => {
   const cluster = new LargeCluster(sim);
   await cluster.coldStart(size);
   for (const seed of cluster.sclerotia) seed.crash();
@@ -106,35 +114,43 @@ scenario("spores reach all workers while every seed is down", once, async (sim) 
   for (const reader of readers) assert.equal(await reader.get("on"), true);
 });
 
-scenario("a spore arrives at once if only one of three seeds hears requests", once, async (sim) => {
-  const cluster = new LargeCluster(sim);
-  await cluster.coldStart(20);
-  await sim.run(20_000);
-  const [writer, ...readers] = cluster.workers.map(({ value }) =>
-    value.store("flags", z.boolean(), { tier: "latent" })
-  );
-  sim.partitionOneWay(cluster.workers.slice(1).map((it) => it.name), ["s1", "s2"]);
-  await writer.set("on", true);
-  await sim.run(500);
-  for (const reader of readers) assert.equal(await reader.get("on"), true);
-});
+extendedScenario(
+  "a spore arrives at once if only one of three seeds hears requests",
+  once,
+  async (sim) => {
+    const cluster = new LargeCluster(sim);
+    await cluster.coldStart(20);
+    await sim.run(20_000);
+    const [writer, ...readers] = cluster.workers.map(({ value }) =>
+      value.store("flags", z.boolean(), { tier: "latent" })
+    );
+    sim.partitionOneWay(cluster.workers.slice(1).map((it) => it.name), ["s1", "s2"]);
+    await writer.set("on", true);
+    await sim.run(500);
+    for (const reader of readers) assert.equal(await reader.get("on"), true);
+  },
+);
 
-scenario("workers drop their links to each other when a seed returns", once, async (sim) => {
-  const cluster = new LargeCluster(sim, { peers: { idleTimeout: "60s" } });
-  await cluster.coldStart(20);
-  const amongWorkers = () =>
-    cluster.workers.flatMap(({ value }) => value.get(peers).links())
-      .filter(({ peer }) => peer.type === "rhizomorph").length;
-  for (const seed of cluster.sclerotia) seed.crash();
-  await sim.run(30_000);
-  assert.ok(amongWorkers() > 0);
-  for (const seed of cluster.sclerotia) await seed.start();
-  await sim.run(120_000);
-  assert.equal(amongWorkers(), 0, "spore gossip does not keep them open");
-  await cluster.check();
-});
+extendedScenario(
+  "workers drop their links to each other when a seed returns",
+  once,
+  async (sim) => {
+    const cluster = new LargeCluster(sim, { peers: { idleTimeout: "60s" } });
+    await cluster.coldStart(20);
+    const amongWorkers = () =>
+      cluster.workers.flatMap(({ value }) => value.get(peers).links())
+        .filter(({ peer }) => peer.type === "rhizomorph").length;
+    for (const seed of cluster.sclerotia) seed.crash();
+    await sim.run(30_000);
+    assert.ok(amongWorkers() > 0);
+    for (const seed of cluster.sclerotia) await seed.start();
+    await sim.run(120_000);
+    assert.equal(amongWorkers(), 0, "spore gossip does not keep them open");
+    await cluster.check();
+  },
+);
 
-scenario(
+extendedScenario(
   "links stay open between groups with different seeds, and without gossip",
   once,
   async (sim) => {

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { admin } from "../../../core/contracts/admin.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { defineService, defineSession, defineTopic, type Node } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Cluster, once, queueOf, sleep } from "../queues/fixture.ts";
 import { flow, throwing } from "../workflows/fixture.ts";
 
@@ -144,7 +144,7 @@ scenario("timers that wait and requests that fail are counted", once, async (sim
   assert.equal(await total([node], "mycnet_communication_requests_failed_total"), 1);
 });
 
-scenario("a rolling restart of a busy cluster counts no failure", once, async (sim) => {
+extendedScenario("a rolling restart of a busy cluster counts no failure", once, async (sim) => {
   const mails = queueOf();
   const method = { input: z.void(), output: z.void() };
   const ticket = defineSession("ticket", {

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { CallError, defineSession } from "../../../mod.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { type list, listParts, once, patient, SessionWorld } from "./fixture.ts";
 import { checkOrderThroughFaults, pipelinedList, range, slowDownCaller } from "./ordered_calls.ts";
 
@@ -27,7 +27,7 @@ function cutOffBackups(world: SessionWorld): void {
   world.sim.partitionOneWay([owner.name], backups);
 }
 
-scenario("async handlers without outside effects wait for no answer", once, async (sim) => {
+extendedScenario("async handlers without outside effects wait for no answer", once, async (sim) => {
   const world = await startWorld(sim);
   const session = world.session("k");
   const sinceMs = sim.now;
@@ -159,11 +159,11 @@ scenario("the error of an aborted attempt is not the outcome of its call", once,
   assert.deepEqual(await calls, range(5));
 });
 
-scenario("async calls keep their order and outcome through faults", often, async (sim) => {
+extendedScenario("async calls keep their order and outcome through faults", often, async (sim) => {
   await checkOrderThroughFaults(await startWorld(sim));
 });
 
-scenario("they do so behind middleware too", often, async (sim) => {
+extendedScenario("they do so behind middleware too", often, async (sim) => {
   const world = new SessionWorld(sim);
   world.definition = pipelinedList;
   world.runtimeOf = () => (options) => async (host, context) => {

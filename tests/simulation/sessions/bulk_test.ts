@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once, patient } from "./fixture.ts";
 import { ProgramCluster, sleep } from "./program.ts";
 
@@ -30,7 +30,7 @@ const many = (length) =>
 const red = { index: "byTeam", where: { team: "red" } };
 const valuesOf = (users) => Array.fromAsync(users.list(), (it) => it.state.n);
 
-scenario(
+extendedScenario(
   "an update changes each session once through a crash, and can be undone",
   { seeds: 3 },
   async (sim) => {

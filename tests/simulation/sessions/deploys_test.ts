@@ -4,7 +4,7 @@ import { z } from "zod";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { defineSession } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { type Program, ProgramCluster } from "./program.ts";
 
@@ -95,81 +95,90 @@ function load(cluster: ProgramCluster, call: (name: string, key: string) => Prom
   };
 }
 
-scenario("a deploy and its rollback fail no call and lose no data", { ...once, seeds: 3 }, async (
-  sim,
-) => {
-  const cluster = await ProgramCluster.start(sim, "abcd", first);
-  const { value: watcher } = cluster.nodes.get("d")!;
-  const carts = new Map<string, { total: number; notes: number; reminders: number }>();
-  const calls = load(cluster, async (name, key) => {
-    const cart = carts.getOrInsert(key, { total: 0, notes: 0, reminders: 0 });
-    const node = cluster.node(name);
-    const session = node.session(v2, key);
-    const kind = cluster.programs.get(name) === first ? -1 : sim.random.float();
-    if (kind < 0) await node.session(v1, key).add(one());
-    else if (kind < 0.6) await session.add(one());
-    else if (kind < 0.8) await session.add({ ...one(), note: "gift" }).then(() => cart.notes++);
-    else return await session.remindIn(2000).then(() => cart.reminders++);
-    cart.total++;
-  });
-  const totals: number[] = [];
-  const watching = (async () => {
-    for await (const { value } of watcher.session(v1, "k0").subscribe({ after: 0 })) {
-      totals.push(value.total);
+extendedScenario(
+  "a deploy and its rollback fail no call and lose no data",
+  { ...once, seeds: 3 },
+  async (
+    sim,
+  ) => {
+    const cluster = await ProgramCluster.start(sim, "abcd", first);
+    const { value: watcher } = cluster.nodes.get("d")!;
+    const carts = new Map<string, { total: number; notes: number; reminders: number }>();
+    const calls = load(cluster, async (name, key) => {
+      const cart = carts.getOrInsert(key, { total: 0, notes: 0, reminders: 0 });
+      const node = cluster.node(name);
+      const session = node.session(v2, key);
+      const kind = cluster.programs.get(name) === first ? -1 : sim.random.float();
+      if (kind < 0) await node.session(v1, key).add(one());
+      else if (kind < 0.6) await session.add(one());
+      else if (kind < 0.8) await session.add({ ...one(), note: "gift" }).then(() => cart.notes++);
+      else return await session.remindIn(2000).then(() => cart.reminders++);
+      cart.total++;
+    });
+    const totals: number[] = [];
+    const watching = (async () => {
+      for await (const { value } of watcher.session(v1, "k0").subscribe({ after: 0 })) {
+        totals.push(value.total);
+      }
+    })().catch(() => {});
+    for (const name of "abc") await calls.deploy(name, second);
+    assert.ok(totals.length > 5);
+    assert.deepEqual(totals, totals.map((_, at) => at + 1));
+    await calls.deploy("d", second);
+    await watching;
+    for (const name of "dcba") await calls.deploy(name, first);
+    await calls.stop();
+
+    await Promise.all([..."abcd"].map((name) => sim.stop(name)));
+    await Promise.all([..."abcd"].map((name) => cluster.start(name, second)));
+    await sim.run(45_000);
+    for (const [key, expected] of carts) {
+      const { total, notes = [], reminders = 0 } = await cluster.node("a").session(v2, key).get();
+      assert.deepEqual({ total, notes: notes.length, reminders }, expected, key);
     }
-  })().catch(() => {});
-  for (const name of "abc") await calls.deploy(name, second);
-  assert.ok(totals.length > 5);
-  assert.deepEqual(totals, totals.map((_, at) => at + 1));
-  await calls.deploy("d", second);
-  await watching;
-  for (const name of "dcba") await calls.deploy(name, first);
-  await calls.stop();
+    assert.ok(carts.values().some((it) => it.notes > 0 && it.reminders > 0));
+  },
+);
 
-  await Promise.all([..."abcd"].map((name) => sim.stop(name)));
-  await Promise.all([..."abcd"].map((name) => cluster.start(name, second)));
-  await sim.run(45_000);
-  for (const [key, expected] of carts) {
-    const { total, notes = [], reminders = 0 } = await cluster.node("a").session(v2, key).get();
-    assert.deepEqual({ total, notes: notes.length, reminders }, expected, key);
-  }
-  assert.ok(carts.values().some((it) => it.notes > 0 && it.reminders > 0));
-});
+extendedScenario(
+  "a canary gets only the shards whose calls need it, and gives them back",
+  once,
+  async (
+    sim,
+  ) => {
+    const cluster = await ProgramCluster.start(sim, "abcde", first);
+    const usual = cluster.owners("cart");
+    await cluster.deploy("a", second);
+    const canary = cluster.node("a");
+    for (let at = 0; at < 30; at++) {
+      await canary.session(v2, `k${at}`).add(one());
+      await canary.session(v2, `k${at}`).get();
+    }
+    assert.deepEqual(cluster.owners("cart"), usual);
 
-scenario("a canary gets only the shards whose calls need it, and gives them back", once, async (
-  sim,
-) => {
-  const cluster = await ProgramCluster.start(sim, "abcde", first);
-  const usual = cluster.owners("cart");
-  await cluster.deploy("a", second);
-  const canary = cluster.node("a");
-  for (let at = 0; at < 30; at++) {
-    await canary.session(v2, `k${at}`).add(one());
-    await canary.session(v2, `k${at}`).get();
-  }
-  assert.deepEqual(cluster.owners("cart"), usual);
+    const { shards } = (await canary.get(replicationLog).status())[0];
+    const far = shards.find((it) => !it.copies.some(({ node }) => node === "a"))!.shard;
+    const keys = Array.from({ length: 30 }, (_, at) => `k${at}`);
+    const key = keys.find((it) => cluster.routes("cart").shardOf(it) === far)!;
+    await canary.session(v2, key).add({ ...one(), note: "gift" });
+    await sim.run(60_000);
+    assert.deepEqual(cluster.owners("cart"), usual.with(far, "a"));
+    for (const { value } of cluster.nodes.values()) assert.equal(value.health().status, "healthy");
 
-  const { shards } = (await canary.get(replicationLog).status())[0];
-  const far = shards.find((it) => !it.copies.some(({ node }) => node === "a"))!.shard;
-  const keys = Array.from({ length: 30 }, (_, at) => `k${at}`);
-  const key = keys.find((it) => cluster.routes("cart").shardOf(it) === far)!;
-  await canary.session(v2, key).add({ ...one(), note: "gift" });
-  await sim.run(60_000);
-  assert.deepEqual(cluster.owners("cart"), usual.with(far, "a"));
-  for (const { value } of cluster.nodes.values()) assert.equal(value.health().status, "healthy");
+    // A call by name, as the gateway makes it, is routed in the same way.
+    const other = cluster.keyOn("cart", usual.find((it, at) => it !== "a" && at !== far)!, "named");
+    const named = (input: object) =>
+      canary.get(services).call("cart", "add", input, { key: other });
+    await named(one());
+    assert.notEqual(cluster.ownerOf("cart", other), "a");
+    await named({ ...one(), note: "card" });
+    assert.deepEqual((await canary.session(v2, other).get()).notes, ["card"]);
 
-  // A call by name, as the gateway makes it, is routed in the same way.
-  const other = cluster.keyOn("cart", usual.find((it, at) => it !== "a" && at !== far)!, "named");
-  const named = (input: object) => canary.get(services).call("cart", "add", input, { key: other });
-  await named(one());
-  assert.notEqual(cluster.ownerOf("cart", other), "a");
-  await named({ ...one(), note: "card" });
-  assert.deepEqual((await canary.session(v2, other).get()).notes, ["card"]);
-
-  for (const name of "bcde") await cluster.deploy(name, second);
-  await sim.run(5000);
-  assert.deepEqual(cluster.owners("cart"), usual);
-});
+    for (const name of "bcde") await cluster.deploy(name, second);
+    await sim.run(5000);
+    assert.deepEqual(cluster.owners("cart"), usual);
+  },
+);
 
 scenario("a call that no running host can answer fails and names the versions", once, async (
   sim,
@@ -190,7 +199,7 @@ const cents = defineSession("cart", {
   methods: { add: v1.methods.add, get: v1.methods.get },
 });
 
-scenario("sessions with a higher stateVersion follow the hosts that can read them", {
+extendedScenario("sessions with a higher stateVersion follow the hosts that can read them", {
   ...once,
   seeds: 3,
 }, async (sim) => {

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { statedReason } from "../../../core/kit/error_reason.ts";
 import { defineQueue, defineSession, defineWorkflow } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { list, listParts, once, patient, SessionWorld } from "./fixture.ts";
 
@@ -131,7 +131,7 @@ scenario("a further copy waits for room on its host", once, async (sim) => {
   assert.equal(await copies(), 3);
 });
 
-scenario("jobs and steps outlast a long shortage", once, async (sim) => {
+extendedScenario("jobs and steps outlast a long shortage", once, async (sim) => {
   const world = await start(sim, "a");
   const node = world.hosts[0].value;
   const queue = defineQueue("grow", { version: 1, input: z.string(), attempts: 2 });

@@ -9,7 +9,7 @@ import { defineSession, type Node } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
 import { dropRoutes } from "../../../plugins/data/shards/admin/drop.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { once, patient } from "./fixture.ts";
 
@@ -184,22 +184,26 @@ scenario("hosts that were cut off cannot bring their copies back", few, async (s
   await world.add(1, 2);
 });
 
-scenario("a host that starts during a drop keeps what it acknowledges", once, async (sim) => {
-  const world = await World.start(sim, "x");
-  const outcomes = new Set<boolean>();
-  for (let ms = 2900, value = 100; ms < 3100; ms += 5) {
-    await world.unhost("x");
-    const dropping = world.drop().then(() => true, () => false);
-    await sim.run(ms);
-    world.host("x", 4);
-    const added = await world.operator.session(cart(4), "a").add(1, patient);
-    outcomes.add(await dropping);
-    assert.equal(added, value = await dropping ? 1 : value + 1);
-    await sim.run(6000);
-    assert.equal(await world.operator.session(cart(4), "a").add(0, patient), value);
-  }
-  assert.equal(outcomes.size, 2);
-});
+extendedScenario(
+  "a host that starts during a drop keeps what it acknowledges",
+  once,
+  async (sim) => {
+    const world = await World.start(sim, "x");
+    const outcomes = new Set<boolean>();
+    for (let ms = 2900, value = 100; ms < 3100; ms += 5) {
+      await world.unhost("x");
+      const dropping = world.drop().then(() => true, () => false);
+      await sim.run(ms);
+      world.host("x", 4);
+      const added = await world.operator.session(cart(4), "a").add(1, patient);
+      outcomes.add(await dropping);
+      assert.equal(added, value = await dropping ? 1 : value + 1);
+      await sim.run(6000);
+      assert.equal(await world.operator.session(cart(4), "a").add(0, patient), value);
+    }
+    assert.equal(outcomes.size, 2);
+  },
+);
 
 for (const finisher of ["drop", "host"]) {
   scenario(`the next ${finisher} finishes an interrupted drop`, once, async (sim) => {

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { defineSession, defineTable, type Node } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { ProgramCluster } from "./program.ts";
 
@@ -66,7 +66,7 @@ function holdsWith(rule: Rule) {
 for (const names of ["abc", "ab"]) {
   for (const stepMs of [monthMs, -monthMs]) {
     const which = `${stepMs > 0 ? "fast" : "slow"} clock of ${names.length}`;
-    scenario(`one ${which} neither shortens nor extends a life`, once, async (sim) => {
+    extendedScenario(`one ${which} neither shortens nor extends a life`, once, async (sim) => {
       const rule = { expireAfter: "10m", expireFrom: "creation" } as const;
       const cluster = await ProgramCluster.start(sim, names, hosting(rule));
       const a = cluster.node("a");
@@ -85,19 +85,23 @@ for (const names of ["abc", "ab"]) {
   }
 }
 
-scenario("a host that restarts with a wrong clock fires no timer early", once, async (sim) => {
-  const { definition, released, program } = holdsWith({ expireAfter: "1h" });
-  const cluster = await ProgramCluster.start(sim, "abc", program);
-  for (const key of keys) await cluster.node("a").session(definition, key).take({ after: "5m" });
-  await cluster.nodes.get("c")!.stop();
-  sim.clock("c").step(2 * 3_600_000);
-  await cluster.start("c", program);
-  await sim.run(120_000);
-  assert.ok(cluster.owners("hold").includes("c"));
-  assert.deepEqual(released, []);
-  await sim.run(200_000);
-  assert.deepEqual(released.toSorted(), keys.toSorted());
-});
+extendedScenario(
+  "a host that restarts with a wrong clock fires no timer early",
+  once,
+  async (sim) => {
+    const { definition, released, program } = holdsWith({ expireAfter: "1h" });
+    const cluster = await ProgramCluster.start(sim, "abc", program);
+    for (const key of keys) await cluster.node("a").session(definition, key).take({ after: "5m" });
+    await cluster.nodes.get("c")!.stop();
+    sim.clock("c").step(2 * 3_600_000);
+    await cluster.start("c", program);
+    await sim.run(120_000);
+    assert.ok(cluster.owners("hold").includes("c"));
+    assert.deepEqual(released, []);
+    await sim.run(200_000);
+    assert.deepEqual(released.toSorted(), keys.toSorted());
+  },
+);
 
 scenario("a timer keeps its session until it has run, unless it repeats", once, async (sim) => {
   const { definition, released, program } = holdsWith({ expireAfter: "1m" });
@@ -140,43 +144,51 @@ const changes: readonly (readonly [name: string, before: Rule, after: Rule])[] =
 ];
 
 for (const [name, before, after] of changes) {
-  scenario(`${name} deletes nothing on a canary, and then reaches old records`, once, async (
-    sim,
-  ) => {
-    const cluster = await ProgramCluster.start(sim, "abc", hosting(before));
-    await insertAll(cluster.node("a"));
-    await cluster.deploy("c", hosting(after));
-    await sim.until(() => cluster.owners("login").includes("c"));
-    await insertAll(cluster.node("a"), "new ");
-    await sim.run(300_000);
-    assert.equal(await countOn(cluster.node("a")), 2 * keys.length);
-    for (const key of keys) assert.ok(await cluster.node("c").table(logins).get(`new ${key}`));
+  extendedScenario(
+    `${name} deletes nothing on a canary, and then reaches old records`,
+    once,
+    async (
+      sim,
+    ) => {
+      const cluster = await ProgramCluster.start(sim, "abc", hosting(before));
+      await insertAll(cluster.node("a"));
+      await cluster.deploy("c", hosting(after));
+      await sim.until(() => cluster.owners("login").includes("c"));
+      await insertAll(cluster.node("a"), "new ");
+      await sim.run(300_000);
+      assert.equal(await countOn(cluster.node("a")), 2 * keys.length);
+      for (const key of keys) assert.ok(await cluster.node("c").table(logins).get(`new ${key}`));
 
-    await cluster.deploy("b", hosting(after));
-    await cluster.deploy("a", hosting(after));
-    await sim.run(60_000);
-    assert.equal(await countOn(cluster.node("a")), 2 * keys.length);
-    await sim.run(100_000);
-    assert.equal(await countOn(cluster.node("a")), 0);
-  });
+      await cluster.deploy("b", hosting(after));
+      await cluster.deploy("a", hosting(after));
+      await sim.run(60_000);
+      assert.equal(await countOn(cluster.node("a")), 2 * keys.length);
+      await sim.run(100_000);
+      assert.equal(await countOn(cluster.node("a")), 0);
+    },
+  );
 }
 
-scenario("a shorter rule waits for a host that is down, and may be taken back", once, async (
-  sim,
-) => {
-  const lasting = hosting({ expireAfter: "7d" });
-  const brief = hosting({ expireAfter: "1m" });
-  const cluster = await ProgramCluster.start(sim, "abc", lasting, "bc");
-  await insertAll(cluster.node("a"));
-  await cluster.deploy("c", brief);
-  await sim.run(20_000);
-  await cluster.nodes.get("b")!.stop();
-  await sim.run(200_000);
-  await cluster.start("b", lasting);
-  await cluster.deploy("c", lasting);
-  await sim.run(200_000);
-  assert.equal(await countOn(cluster.node("a")), keys.length);
-});
+extendedScenario(
+  "a shorter rule waits for a host that is down, and may be taken back",
+  once,
+  async (
+    sim,
+  ) => {
+    const lasting = hosting({ expireAfter: "7d" });
+    const brief = hosting({ expireAfter: "1m" });
+    const cluster = await ProgramCluster.start(sim, "abc", lasting, "bc");
+    await insertAll(cluster.node("a"));
+    await cluster.deploy("c", brief);
+    await sim.run(20_000);
+    await cluster.nodes.get("b")!.stop();
+    await sim.run(200_000);
+    await cluster.start("b", lasting);
+    await cluster.deploy("c", lasting);
+    await sim.run(200_000);
+    assert.equal(await countOn(cluster.node("a")), keys.length);
+  },
+);
 
 /** Only "c" lacks the rule, and it is down. */
 async function withOldHostDown(sim: Simulation, before: Rule, how: "stop" | "crash") {
@@ -193,40 +205,52 @@ async function withOldHostDown(sim: Simulation, before: Rule, how: "stop" | "cra
 
 for (const [name, before] of [["new", {}], ["shorter", { expireAfter: "7d" }]] as const) {
   for (const how of ["stop", "crash"] as const) {
-    scenario(`a ${name} rule waits for a host without copies after its ${how}`, once, async (
-      sim,
-    ) => {
-      const cluster = await withOldHostDown(sim, before, how);
-      await cluster.start("c", hosting(before));
-      await sim.run(60_000);
-      assert.equal(await countOn(cluster.node("a")), keys.length);
-      assert.doesNotMatch(cluster.node("a").health().reasons.join(), /expiry/);
+    extendedScenario(
+      `a ${name} rule waits for a host without copies after its ${how}`,
+      once,
+      async (
+        sim,
+      ) => {
+        const cluster = await withOldHostDown(sim, before, how);
+        await cluster.start("c", hosting(before));
+        await sim.run(60_000);
+        assert.equal(await countOn(cluster.node("a")), keys.length);
+        assert.doesNotMatch(cluster.node("a").health().reasons.join(), /expiry/);
 
-      await cluster.deploy("c", hosting({ expireAfter: "10s" }));
-      await sim.run(40_000);
-      assert.equal(await countOn(cluster.node("a")), 0);
-    });
+        await cluster.deploy("c", hosting({ expireAfter: "10s" }));
+        await sim.run(40_000);
+        assert.equal(await countOn(cluster.node("a")), 0);
+      },
+    );
   }
 }
 
-scenario("a new rule waits for a host whose program is slow to start", once, async (sim) => {
-  const cluster = await withOldHostDown(sim, {}, "stop");
-  cluster.programs.set("c", undefined);
-  await cluster.nodes.get("c")!.start();
-  await sim.run(30_000);
-  hosting({})(cluster.node("c"));
-  await sim.run(120_000);
-  assert.equal(await countOn(cluster.node("a")), keys.length);
-});
+extendedScenario(
+  "a new rule waits for a host whose program is slow to start",
+  once,
+  async (sim) => {
+    const cluster = await withOldHostDown(sim, {}, "stop");
+    cluster.programs.set("c", undefined);
+    await cluster.nodes.get("c")!.start();
+    await sim.run(30_000);
+    hosting({})(cluster.node("c"));
+    await sim.run(120_000);
+    assert.equal(await countOn(cluster.node("a")), keys.length);
+  },
+);
 
-scenario("a new rule stops waiting for a host that no longer has the type", once, async (sim) => {
-  const cluster = await withOldHostDown(sim, {}, "stop");
-  cluster.programs.set("c", undefined);
-  await cluster.nodes.get("c")!.start();
-  await sim.run(120_000);
-  assert.equal(await countOn(cluster.node("a")), 0);
-  assert.doesNotMatch(cluster.node("a").health().reasons.join(), /expiry/);
-});
+extendedScenario(
+  "a new rule stops waiting for a host that no longer has the type",
+  once,
+  async (sim) => {
+    const cluster = await withOldHostDown(sim, {}, "stop");
+    cluster.programs.set("c", undefined);
+    await cluster.nodes.get("c")!.start();
+    await sim.run(120_000);
+    assert.equal(await countOn(cluster.node("a")), 0);
+    assert.doesNotMatch(cluster.node("a").health().reasons.join(), /expiry/);
+  },
+);
 
 scenario("a shorter rule extends no life that was about to end", once, async (sim) => {
   const from = { expireFrom: "creation" } as const;

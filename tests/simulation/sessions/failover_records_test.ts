@@ -9,7 +9,7 @@ import { defineService, type Node, type NodeEvent } from "../../../mod.ts";
 import { clusterSessions } from "../../../plugins/operations/admin/sessions.ts";
 import type { FailoversView } from "../../../plugins/shared/views/failover_views.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once, patient, SessionWorld } from "./fixture.ts";
 import { Bank } from "../transactions/ledger.ts";
 
@@ -39,54 +39,65 @@ async function giveWork(sim: Simulation, holder: Node, successor: Node): Promise
 }
 
 for (const connections of ["reset", "silent"] as const) {
-  scenario(`one record tells where a node's work went (${connections})`, once, async (sim) => {
-    const world = await SessionWorld.start(sim, "abc");
-    const victim = world.ownerOf("ada");
-    const survivors = world.hosts.filter((it) => it !== victim);
-    const [successor] = survivors;
-    const nodes = [...survivors, world.caller];
-    const events = collectFailovers(successor);
-    await giveWork(sim, victim.value, successor.value);
-    const migrations = total(nodes, "session_migrations");
-    const call = world.session("ada").slowPush({ item: 1, ms: 500 }, patient);
-    await sim.run(100);
-    victim.crash({ connections });
-    await call;
-    await sim.run(connections === "reset" ? 3000 : 2000);
-    const [early] = (await viewAt(successor)).failovers;
-    assert.deepEqual(early.pending.map((it) => `${it.kind} ${it.name}`).sort(), [
-      "jobs report",
-      "leaderships billing",
-      "locks ledger",
-    ]);
+  extendedScenario(
+    `one record tells where a node's work went (${connections})`,
+    once,
+    async (sim) => {
+      const world = await SessionWorld.start(sim, "abc");
+      const victim = world.ownerOf("ada");
+      const survivors = world.hosts.filter((it) => it !== victim);
+      const [successor] = survivors;
+      const nodes = [...survivors, world.caller];
+      const events = collectFailovers(successor);
+      await giveWork(sim, victim.value, successor.value);
+      const migrations = total(nodes, "session_migrations");
+      const call = world.session("ada").slowPush({ item: 1, ms: 500 }, patient);
+      await sim.run(100);
+      victim.crash({ connections });
+      await call;
+      await sim.run(connections === "reset" ? 3000 : 2000);
+      const [early] = (await viewAt(successor)).failovers;
+      assert.deepEqual(early.pending.map((it) => `${it.kind} ${it.name}`).sort(), [
+        "jobs report",
+        "leaderships billing",
+        "locks ledger",
+      ]);
 
-    await sim.run(40_000);
-    const [record, ...others] = await recordsAt(successor);
-    assert.deepEqual([record.node, record.id, others], [victim.name, early.id, []]);
-    const owner = world.ownerOf("ada").name;
-    const moves = record.moves.map((it) => `${it.kind} ${it.name.split("/")[0]} ${it.to}`);
-    for (const move of [`calls list ${owner}`, `sessions list ${owner}`]) {
-      assert.ok(moves.includes(move), `${move} is not in ${moves}`);
-    }
-    for (const { kind, name } of early.pending) {
-      assert.ok(moves.includes(`${kind} ${name} ${successor.name}`), `${name} is not in ${moves}`);
-    }
-    assert.ok(record.tookMs > 5000 && record.tookMs < 15_000, `${record.tookMs} ms`);
-    for (const node of nodes) {
-      assert.deepEqual((await viewAt(node)).failovers, [{ ...record, isDown: true, pending: [] }]);
-    }
-    assert.deepEqual({ ...events.at(-1), at: 0 }, { ...record, type: "failover", at: 0 });
-    assert.equal(total(nodes, "failover_events"), 1);
-    assert.equal(total(nodes, "session_migrations") - migrations, record.held.sessions);
+      await sim.run(40_000);
+      const [record, ...others] = await recordsAt(successor);
+      assert.deepEqual([record.node, record.id, others], [victim.name, early.id, []]);
+      const owner = world.ownerOf("ada").name;
+      const moves = record.moves.map((it) => `${it.kind} ${it.name.split("/")[0]} ${it.to}`);
+      for (const move of [`calls list ${owner}`, `sessions list ${owner}`]) {
+        assert.ok(moves.includes(move), `${move} is not in ${moves}`);
+      }
+      for (const { kind, name } of early.pending) {
+        assert.ok(
+          moves.includes(`${kind} ${name} ${successor.name}`),
+          `${name} is not in ${moves}`,
+        );
+      }
+      assert.ok(record.tookMs > 5000 && record.tookMs < 15_000, `${record.tookMs} ms`);
+      for (const node of nodes) {
+        assert.deepEqual((await viewAt(node)).failovers, [{
+          ...record,
+          isDown: true,
+          pending: [],
+        }]);
+      }
+      assert.deepEqual({ ...events.at(-1), at: 0 }, { ...record, type: "failover", at: 0 });
+      assert.equal(total(nodes, "failover_events"), 1);
+      assert.equal(total(nodes, "session_migrations") - migrations, record.held.sessions);
 
-    for (const node of survivors) node.crash();
-    for (const node of survivors) await node.start();
-    await sim.run(15_000);
-    assert.deepEqual((await recordsAt(successor)).find((it) => it.id === record.id), record);
-  });
+      for (const node of survivors) node.crash();
+      for (const node of survivors) await node.start();
+      await sim.run(15_000);
+      assert.deepEqual((await recordsAt(successor)).find((it) => it.id === record.id), record);
+    },
+  );
 }
 
-scenario("planned stops and released locks are not failures", once, async (sim) => {
+extendedScenario("planned stops and released locks are not failures", once, async (sim) => {
   const world = await SessionWorld.start(sim, "abc");
   const [a, b] = world.hosts;
   const lock = await a.value.lock("ledger");
@@ -144,7 +155,7 @@ const slow = defineService("slow", {
 });
 
 for (const connections of ["reset", "silent"] as const) {
-  scenario(
+  extendedScenario(
     `regions, service calls and lost jobs are recorded (${connections})`,
     once,
     async (sim) => {

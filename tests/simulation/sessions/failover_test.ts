@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { defineSession } from "../../../mod.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { listParts, once, patient, SessionWorld } from "./fixture.ts";
 
 const keys = ["k0", "k1", "k2"];
@@ -42,7 +42,7 @@ async function underLoad(sim: Simulation, world: SessionWorld, trouble: () => Pr
 }
 
 for (const durability of ["disk", "memory"] as const) {
-  scenario(`${durability} sessions change once through crashes`, once, async (sim) => {
+  extendedScenario(`${durability} sessions change once through crashes`, once, async (sim) => {
     const definition = defineSession("list", { ...listParts, durability });
     const world = await SessionWorld.start(sim, "abc", definition);
     await underLoad(sim, world, async () => {
@@ -66,7 +66,7 @@ scenario("sessions survive a restart of the whole cluster", once, async (sim) =>
   });
 });
 
-scenario("sessions move to new hosts, and away from stopping ones", once, async (sim) => {
+extendedScenario("sessions move to new hosts, and away from stopping ones", once, async (sim) => {
   const world = await SessionWorld.start(sim, "a");
   await underLoad(sim, world, async () => {
     for (const name of "bc") await world.add(name);
@@ -120,7 +120,7 @@ scenario("timers fire on the next primary, and after a restart", once, async (si
 });
 
 for (const durability of ["disk", "memory"] as const) {
-  scenario(
+  extendedScenario(
     `large ${durability} sessions reach new hosts and survive crashes`,
     once,
     async (sim) => {

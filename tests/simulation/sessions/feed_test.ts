@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { simulatedNode } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once, patient } from "./fixture.ts";
 import { alone, Copy, healthOf, hosting, note, typeWith } from "./history_fixture.ts";
 import { ProgramCluster, sleep } from "./program.ts";
@@ -131,7 +131,7 @@ scenario(
   },
 );
 
-scenario("a consumer starts and moves while a shard is down", once, async (sim) => {
+extendedScenario("a consumer starts and moves while a shard is down", once, async (sim) => {
   const program = hosting(note);
   const plugins = { "replication-log": { copies: 1 } };
   const cluster = await ProgramCluster.start(sim, "abc", program, "ab", plugins);

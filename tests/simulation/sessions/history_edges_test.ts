@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { backups } from "../../../core/contracts/backups.ts";
 import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { ProgramCluster } from "./program.ts";
 import {
@@ -79,20 +79,24 @@ scenario(
   },
 );
 
-scenario("undo skips a key that changed between two lines of an import", once, async (sim) => {
-  const node = await alone(sim, one);
-  const notes = node.sessions(one);
-  await node.session(one, "k").set(1);
-  async function* lines() {
-    let count = 0;
-    yield { key: "k", state: { n: 2 } };
-    while ((await entriesOf(node, "k", one)).length < 2) {
-      for (let n = 0; n < 500; n++) yield { key: `x${count++}`, state: { n } };
+extendedScenario(
+  "undo skips a key that changed between two lines of an import",
+  once,
+  async (sim) => {
+    const node = await alone(sim, one);
+    const notes = node.sessions(one);
+    await node.session(one, "k").set(1);
+    async function* lines() {
+      let count = 0;
+      yield { key: "k", state: { n: 2 } };
+      while ((await entriesOf(node, "k", one)).length < 2) {
+        for (let n = 0; n < 500; n++) yield { key: `x${count++}`, state: { n } };
+      }
+      for (let n = 0; n < 20; n++) await node.session(one, "k").set(100 + n);
+      yield { key: "k", state: { n: 3 } };
     }
-    for (let n = 0; n < 20; n++) await node.session(one, "k").set(100 + n);
-    yield { key: "k", state: { n: 3 } };
-  }
-  const { id } = await notes.importMany(lines(), { overwrite: true });
-  assert.deepEqual((await notes.undo(id)).skippedKeys, ["k"]);
-  assert.equal((await entriesOf(node, "k", one))[0].after.n, 3);
-});
+    const { id } = await notes.importMany(lines(), { overwrite: true });
+    assert.deepEqual((await notes.undo(id)).skippedKeys, ["k"]);
+    assert.equal((await entriesOf(node, "k", one))[0].after.n, 3);
+  },
+);

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { backups } from "../../../core/contracts/backups.ts";
 import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once, patient } from "./fixture.ts";
 import { ProgramCluster } from "./program.ts";
 import {
@@ -114,7 +114,7 @@ scenario(
   },
 );
 
-scenario(
+extendedScenario(
   "a consumer gets existing sessions and each change, through deploys and a crash",
   once,
   async (sim) => {

@@ -5,7 +5,7 @@ import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts"
 import { services } from "../../../core/contracts/services.ts";
 import { sessionLimits } from "../../../core/contracts/sessions.ts";
 import { codeOf, defineSession } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { list, type ListContext, listParts, once, patient, SessionWorld } from "./fixture.ts";
 
 async function statisticsOf({ hosts: [host] }: SessionWorld) {
@@ -72,7 +72,7 @@ scenario("a call chain that returns to its key fails at once", once, async (sim)
   assert.match(message, /list\/x -> list\/y -> list\/x/);
 });
 
-scenario("an idempotency key works across callers for ten minutes", once, async (sim) => {
+extendedScenario("an idempotency key works across callers for ten minutes", once, async (sim) => {
   const world = await SessionWorld.start(sim, "a");
   const options = { ...patient, idempotencyKey: "order-1" };
   const both = () => [world.session("k"), world.session("k", world.hosts[0])];

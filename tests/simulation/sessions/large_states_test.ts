@@ -4,7 +4,7 @@ import { defineSession } from "../../../mod.ts";
 import { hasDifferences } from "../../../plugins/data/shards/store/replication/differences.ts";
 import { ShardCopy } from "../../../plugins/data/shards/store/copy/shard_copy.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { listParts, once, patient, SessionWorld } from "./fixture.ts";
 
@@ -25,21 +25,25 @@ function watchBackups(see: (entry: Uint8Array) => unknown): Disposable {
 }
 
 for (const durability of ["disk", "memory"]) {
-  scenario(`a ${durability} copy that lacks a difference's base is rebuilt`, once, async (sim) => {
-    const world = await start(sim, durability);
-    let lost = 0;
-    using _watch = watchBackups((entry) => !hasDifferences(entry) || lost++ > 0);
-    for (const item of [1, 2, 3]) await world.session("k").push(item, patient);
-    await sim.run(2000);
-    assert.ok(sim.logs.some((it) => /lacks the state/.test(JSON.stringify(it))));
-    await assertHeals(sim, world.hosts);
-    for (let crashes = 0; crashes < 3; crashes++) {
-      const owner = world.ownerOf("k");
-      owner.crash();
-      assert.deepEqual(await world.session("k").read(undefined, patient), [1, 2, 3]);
-      await owner.start().then(() => assertHeals(sim, world.hosts));
-    }
-  });
+  extendedScenario(
+    `a ${durability} copy that lacks a difference's base is rebuilt`,
+    once,
+    async (sim) => {
+      const world = await start(sim, durability);
+      let lost = 0;
+      using _watch = watchBackups((entry) => !hasDifferences(entry) || lost++ > 0);
+      for (const item of [1, 2, 3]) await world.session("k").push(item, patient);
+      await sim.run(2000);
+      assert.ok(sim.logs.some((it) => /lacks the state/.test(JSON.stringify(it))));
+      await assertHeals(sim, world.hosts);
+      for (let crashes = 0; crashes < 3; crashes++) {
+        const owner = world.ownerOf("k");
+        owner.crash();
+        assert.deepEqual(await world.session("k").read(undefined, patient), [1, 2, 3]);
+        await owner.start().then(() => assertHeals(sim, world.hosts));
+      }
+    },
+  );
 }
 
 scenario("eight calls of one turn make one entry", once, async (sim) => {

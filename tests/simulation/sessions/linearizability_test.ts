@@ -10,7 +10,7 @@ import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { type CallError, codeOf, defineSession, type Node } from "../../../mod.ts";
 import { Term } from "../../../plugins/data/replication_log/shard/term.ts";
 import { type SimNode, simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario, withSeed } from "../harness.ts";
+import { extendedScenario, scenario, withSeed } from "../harness.ts";
 import { assertHeals, watchHealth } from "../liveness.ts";
 import { once, patient } from "./fixture.ts";
 
@@ -288,27 +288,31 @@ for (const durability of ["disk", "memory"] as const) {
     (sim) => randomFaults(sim, durability),
   );
 
-  scenario(`a paused primary of ${durability} sessions answers nothing`, once, async (sim) => {
-    const world = await Registers.start(sim, durability);
-    const [caller] = world.callers;
-    const former = world.ownerOf("k0")!;
-    assert.ok(await world.call(former, "increment", "k0", 10_000));
-    former.pause(8000);
-    assert.ok(await world.call(caller, "increment", "k0", 7000));
-    // It wakes up without news of the takeover.
-    const others = [...world.hosts, ...world.callers].filter((it) => it !== former);
-    const cut = sim.partition([former.name], others.map((it) => it.name));
-    const kinds = ["read", "swap", "increment"] as const;
-    const answers = await Promise.all(kinds.map((it) => world.call(former, it, "k0", 15_000)));
-    assert.deepEqual(answers, [false, false, false]);
-    cut[Symbol.dispose]();
-    await sim.run(10_000);
-    assert.ok(await world.call(former, "increment", "k0", 60_000));
-    await world.check();
-  });
+  extendedScenario(
+    `a paused primary of ${durability} sessions answers nothing`,
+    once,
+    async (sim) => {
+      const world = await Registers.start(sim, durability);
+      const [caller] = world.callers;
+      const former = world.ownerOf("k0")!;
+      assert.ok(await world.call(former, "increment", "k0", 10_000));
+      former.pause(8000);
+      assert.ok(await world.call(caller, "increment", "k0", 7000));
+      // It wakes up without news of the takeover.
+      const others = [...world.hosts, ...world.callers].filter((it) => it !== former);
+      const cut = sim.partition([former.name], others.map((it) => it.name));
+      const kinds = ["read", "swap", "increment"] as const;
+      const answers = await Promise.all(kinds.map((it) => world.call(former, it, "k0", 15_000)));
+      assert.deepEqual(answers, [false, false, false]);
+      cut[Symbol.dispose]();
+      await sim.run(10_000);
+      assert.ok(await world.call(former, "increment", "k0", 60_000));
+      await world.check();
+    },
+  );
 }
 
-scenario("reads and queries without leases are linearizable under random faults", {
+extendedScenario("reads and queries without leases are linearizable under random faults", {
   ...once,
   seeds: 2,
 }, (sim) => randomFaults(sim, "disk", false));

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { addCounts, emptyCounts } from "../../../plugins/shared/views/migration_views.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { byEmail, byOwner, item, Items, keyOf, keysOf, once } from "../indexes/fixture.ts";
 import { assertHeals } from "../liveness.ts";
 
@@ -20,37 +20,41 @@ async function migrate(items: Items, dryRun = false) {
   return total;
 }
 
-scenario("it waits for the deploy, survives a crash and names a bad session", once, async (sim) => {
-  const items = await Items.start(sim, "abc", item({ byOwner, byEmail }));
-  await items.fill(40, (at) => ({ owner: "Ada", rank: at, email: `E${at}` }));
-  const lowered = (it) => ({ ...it, owner: "ada", email: it.email.toLowerCase() });
-  const failing = (it) => it.rank === 7 ? assert.fail("unlucky") : lowered(it);
-  items.migrate = failing;
-  const newer = items.definition = item({ byOwner, byEmail }, { stateVersion: 2 });
-  await items.deploy(newer, items.hosts.slice(1));
-  await assert.rejects(migrate(items), { code: "conflict", message: /"a" has state version 1/ });
-  await items.deploy(newer, items.hosts.slice(0, 1));
-  const failures = [{ key: keyOf(7), reason: "unlucky" }];
-  const planned = { sessions: 40, migrated: 39, failed: 1, versions: { 1: 40 }, failures };
-  assert.deepEqual([await migrate(items, true), await migrate(items, true)], [planned, planned]);
+extendedScenario(
+  "it waits for the deploy, survives a crash and names a bad session",
+  once,
+  async (sim) => {
+    const items = await Items.start(sim, "abc", item({ byOwner, byEmail }));
+    await items.fill(40, (at) => ({ owner: "Ada", rank: at, email: `E${at}` }));
+    const lowered = (it) => ({ ...it, owner: "ada", email: it.email.toLowerCase() });
+    const failing = (it) => it.rank === 7 ? assert.fail("unlucky") : lowered(it);
+    items.migrate = failing;
+    const newer = items.definition = item({ byOwner, byEmail }, { stateVersion: 2 });
+    await items.deploy(newer, items.hosts.slice(1));
+    await assert.rejects(migrate(items), { code: "conflict", message: /"a" has state version 1/ });
+    await items.deploy(newer, items.hosts.slice(0, 1));
+    const failures = [{ key: keyOf(7), reason: "unlucky" }];
+    const planned = { sessions: 40, migrated: 39, failed: 1, versions: { 1: 40 }, failures };
+    assert.deepEqual([await migrate(items, true), await migrate(items, true)], [planned, planned]);
 
-  const victim = [3, 2, 1].map((it) => items.ownerOf(it)).find((it) => it.name !== "a");
-  const reached = Promise.withResolvers();
-  items.migrate = (it) => {
-    if (items.ownerOf(items.shardOf(keyOf(it.rank))) === victim) reached.resolve();
-    return failing(it);
-  };
-  const [done] = await Promise.all([migrate(items), reached.promise.then(() => victim.crash())]);
-  assert.deepEqual([done.versions, done.failures], [{ 1: 1, 2: 39 }, failures]);
-  items.migrate = lowered;
-  await victim.start();
-  assert.deepEqual((await migrate(items)).versions, { 2: 40 });
-  items.migrate = () => assert.fail("all states are stored");
-  assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), keysOf(40));
-  await assert.rejects(items.set("new", { email: "e7" }), { code: "unique_violation" });
-  assert.deepEqual([await items.check("byOwner"), await items.check("byEmail")], [[], []]);
-  await assertHeals(sim, items.hosts);
-});
+    const victim = [3, 2, 1].map((it) => items.ownerOf(it)).find((it) => it.name !== "a");
+    const reached = Promise.withResolvers();
+    items.migrate = (it) => {
+      if (items.ownerOf(items.shardOf(keyOf(it.rank))) === victim) reached.resolve();
+      return failing(it);
+    };
+    const [done] = await Promise.all([migrate(items), reached.promise.then(() => victim.crash())]);
+    assert.deepEqual([done.versions, done.failures], [{ 1: 1, 2: 39 }, failures]);
+    items.migrate = lowered;
+    await victim.start();
+    assert.deepEqual((await migrate(items)).versions, { 2: 40 });
+    items.migrate = () => assert.fail("all states are stored");
+    assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), keysOf(40));
+    await assert.rejects(items.set("new", { email: "e7" }), { code: "unique_violation" });
+    assert.deepEqual([await items.check("byOwner"), await items.check("byEmail")], [[], []]);
+    await assertHeals(sim, items.hosts);
+  },
+);
 
 scenario("it takes turns with handlers and transactions", once, async (sim) => {
   const items = await Items.start(sim, "a", item({}, { shards: 1 }));

@@ -13,7 +13,7 @@ import {
   narrowQueries,
   ticketOf,
 } from "../../harness/message_counts.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { byEmail, byOwner, item, Items } from "../indexes/fixture.ts";
 import { once, patient } from "./fixture.ts";
 import { ProgramCluster } from "./program.ts";
@@ -53,73 +53,81 @@ scenario("a partition has only its own keys, also among others in its shard", on
   await assert.rejects(partition.list({ prefix: "b" }).next(), /must start with "a\/"/);
 });
 
-scenario("queries of a partition take few messages, and follow a failover", once, async (sim) => {
-  const cluster = await start(sim, "abcde");
-  const owner = cluster.ownerOf("ticket", "acme/1");
-  const node = cluster.node(owner === "a" ? "b" : "a");
-  await fill(node, ["acme/1", "acme/2", "bolt/1", "core/1"]);
-  await assert.rejects(node.session(ticket, "dune/1").open(2), { code: "unique_violation" });
-  for (const [what, run] of Object.entries(narrowQueries(node, ticket, "acme"))) {
-    const count = await messagesOf(sim, run);
-    assert.ok(count <= 6, `${what}: ${count}`);
-  }
-  // Background traffic may fall into one sample. Each node starts its first live query.
-  const watchOn = (it) => it.sessions(ticket).partition("acme").index("byState", open).watch();
-  const counts = [];
-  for (const name of [..."abcde"].filter((it) => it !== owner)) {
-    const first = watchOn(cluster.node(name));
-    await sim.run(7);
-    counts.push(await messagesDuring(() => first.next()));
-    await first.return();
-  }
-  assert.ok(Math.min(...counts) <= 8, `${counts}`);
-  const pages = watchOn(node);
-  await pages.next();
-  await node.transaction(async (tx) => {
-    await tx.session(ticket, "acme/1").open(10);
-    await tx.session(ticket, "bolt/1").open(11);
-  });
-  assert.deepEqual(keysOf((await pages.next()).value), ["acme/2", "acme/1"]);
-  const next = pages.next();
-  cluster.nodes.get(owner).crash();
-  await node.get(services).call("ticket", "open", 12, { ...patient, key: "acme/3" });
-  assert.deepEqual(keysOf((await next).value), ["acme/2", "acme/1", "acme/3"]);
-  await pages.return();
-});
-
-scenario("a shard that is down delays no live query of another partition", once, async (sim) => {
-  const plugins = { "replication-log": { copies: 1 } };
-  const type = defineSession("ticket", {
-    version: 1,
-    shards: 4,
-    partitioned: true,
-    state: z.object({ isOpen: z.boolean() }),
-    methods: { open: { input: z.int(), output: z.void() } },
-    indexes: { byState: { on: ["isOpen"] } },
-  });
-  const program = (node) =>
-    node.host(type, {
-      create: () => ({ isOpen: false }),
-      open: (_, { state }) => void (state.isOpen = true),
+extendedScenario(
+  "queries of a partition take few messages, and follow a failover",
+  once,
+  async (sim) => {
+    const cluster = await start(sim, "abcde");
+    const owner = cluster.ownerOf("ticket", "acme/1");
+    const node = cluster.node(owner === "a" ? "b" : "a");
+    await fill(node, ["acme/1", "acme/2", "bolt/1", "core/1"]);
+    await assert.rejects(node.session(ticket, "dune/1").open(2), { code: "unique_violation" });
+    for (const [what, run] of Object.entries(narrowQueries(node, ticket, "acme"))) {
+      const count = await messagesOf(sim, run);
+      assert.ok(count <= 6, `${what}: ${count}`);
+    }
+    // Background traffic may fall into one sample. Each node starts its first live query.
+    const watchOn = (it) => it.sessions(ticket).partition("acme").index("byState", open).watch();
+    const counts = [];
+    for (const name of [..."abcde"].filter((it) => it !== owner)) {
+      const first = watchOn(cluster.node(name));
+      await sim.run(7);
+      counts.push(await messagesDuring(() => first.next()));
+      await first.return();
+    }
+    assert.ok(Math.min(...counts) <= 8, `${counts}`);
+    const pages = watchOn(node);
+    await pages.next();
+    await node.transaction(async (tx) => {
+      await tx.session(ticket, "acme/1").open(10);
+      await tx.session(ticket, "bolt/1").open(11);
     });
-  const cluster = await ProgramCluster.start(sim, "abcde", program, "de", plugins);
-  await cluster.node("a").sessions(type).count();
-  const partitionOn = (owner) =>
-    [..."klmnopqrstuvwxyz"].find((it) => cluster.ownerOf("ticket", `${it}/1`) === owner);
-  const watch = (partition) =>
-    cluster.node("a").sessions(type).partition(partition).index("byState", open).watch();
-  const other = partitionOn("d");
-  const watches = [watch(other), watch(partitionOn("e"))];
-  for (const pages of watches) await pages.next();
-  cluster.nodes.get("e").crash();
-  await sim.run(3000);
-  cluster.nodes.get("d").crash();
-  await cluster.nodes.get("d").start();
-  await fill(cluster.node("a"), [`${other}/1`], type);
-  const page = await Promise.race([watches[0].next(), sim.run(3000)]);
-  assert.deepEqual(keysOf(page.value), [`${other}/1`]);
-  for (const pages of watches) await pages.return();
-});
+    assert.deepEqual(keysOf((await pages.next()).value), ["acme/2", "acme/1"]);
+    const next = pages.next();
+    cluster.nodes.get(owner).crash();
+    await node.get(services).call("ticket", "open", 12, { ...patient, key: "acme/3" });
+    assert.deepEqual(keysOf((await next).value), ["acme/2", "acme/1", "acme/3"]);
+    await pages.return();
+  },
+);
+
+extendedScenario(
+  "a shard that is down delays no live query of another partition",
+  once,
+  async (sim) => {
+    const plugins = { "replication-log": { copies: 1 } };
+    const type = defineSession("ticket", {
+      version: 1,
+      shards: 4,
+      partitioned: true,
+      state: z.object({ isOpen: z.boolean() }),
+      methods: { open: { input: z.int(), output: z.void() } },
+      indexes: { byState: { on: ["isOpen"] } },
+    });
+    const program = (node) =>
+      node.host(type, {
+        create: () => ({ isOpen: false }),
+        open: (_, { state }) => void (state.isOpen = true),
+      });
+    const cluster = await ProgramCluster.start(sim, "abcde", program, "de", plugins);
+    await cluster.node("a").sessions(type).count();
+    const partitionOn = (owner) =>
+      [..."klmnopqrstuvwxyz"].find((it) => cluster.ownerOf("ticket", `${it}/1`) === owner);
+    const watch = (partition) =>
+      cluster.node("a").sessions(type).partition(partition).index("byState", open).watch();
+    const other = partitionOn("d");
+    const watches = [watch(other), watch(partitionOn("e"))];
+    for (const pages of watches) await pages.next();
+    cluster.nodes.get("e").crash();
+    await sim.run(3000);
+    cluster.nodes.get("d").crash();
+    await cluster.nodes.get("d").start();
+    await fill(cluster.node("a"), [`${other}/1`], type);
+    const page = await Promise.race([watches[0].next(), sim.run(3000)]);
+    assert.deepEqual(keysOf(page.value), [`${other}/1`]);
+    for (const pages of watches) await pages.return();
+  },
+);
 
 scenario("a type is partitioned by a restore, and not by a deploy", once, async (sim) => {
   const cluster = await start(sim, "a", plain);

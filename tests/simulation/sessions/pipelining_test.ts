@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { services } from "../../../core/contracts/services.ts";
 import { CallError, serviceError } from "../../../mod.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { list, once, patient, SessionWorld } from "./fixture.ts";
 import { restartPlugins } from "../../harness/reload.ts";
 
@@ -50,7 +50,7 @@ scenario("calls that come too early are not counted as failures", once, async (s
   assert.deepEqual([count, errors], [100, {}]);
 });
 
-scenario("one node's calls to a slow key do not crowd out another's", once, async (sim) => {
+extendedScenario("one node's calls to a slow key do not crowd out another's", once, async (sim) => {
   const world = await slowNetwork(sim);
   const many = Promise.all([
     ...range(300).map((it) => world.session("k").push(it, patient)),
@@ -113,7 +113,7 @@ scenario("the owner's middleware runs once for each call", once, async (sim) => 
   assert.equal(runs, 100);
 });
 
-scenario("calls to a large state do not overload its shard", once, async (sim) => {
+extendedScenario("calls to a large state do not overload its shard", once, async (sim) => {
   const world = await slowNetwork(sim);
   world.script = ({ state }) => {
     state.padding = `${state.items.push(0) % 10}`.repeat(400_000);
@@ -125,55 +125,59 @@ scenario("calls to a large state do not overload its shard", once, async (sim) =
 
 const often = { ...once, seeds: 3 };
 
-scenario("calls in flight keep their order and outcome through faults", often, async (sim) => {
-  const world = await slowNetwork(sim);
-  const lengthsSeen: (number | undefined)[] = [];
-  world.script = ({ state }) => state.items.length;
-  const pushed: number[] = [];
-  let isOver = false;
-  const caller = async () => {
-    while (!isOver) {
-      const before = pushed.length;
-      const session = world.session("k");
-      const kind = sim.random.float();
-      if (kind < 0.1) {
-        lengthsSeen.push(await session.script(undefined, patient));
-        assert.equal(lengthsSeen.at(-1), before, "a call without a change ran out of order");
-      } else if (kind < 0.2) {
-        await assert.rejects(session.push(-1, patient), { errorName: "refused", data: -1 });
-      } else {
-        const item = pushed.push(before + 1);
-        const call = kind < 0.21
-          ? session.slowPush({ item, ms: 5 }, patient)
-          : session.push(item, patient);
-        assert.equal(await call, item);
+extendedScenario(
+  "calls in flight keep their order and outcome through faults",
+  often,
+  async (sim) => {
+    const world = await slowNetwork(sim);
+    const lengthsSeen: (number | undefined)[] = [];
+    world.script = ({ state }) => state.items.length;
+    const pushed: number[] = [];
+    let isOver = false;
+    const caller = async () => {
+      while (!isOver) {
+        const before = pushed.length;
+        const session = world.session("k");
+        const kind = sim.random.float();
+        if (kind < 0.1) {
+          lengthsSeen.push(await session.script(undefined, patient));
+          assert.equal(lengthsSeen.at(-1), before, "a call without a change ran out of order");
+        } else if (kind < 0.2) {
+          await assert.rejects(session.push(-1, patient), { errorName: "refused", data: -1 });
+        } else {
+          const item = pushed.push(before + 1);
+          const call = kind < 0.21
+            ? session.slowPush({ item, ms: 5 }, patient)
+            : session.push(item, patient);
+          assert.equal(await call, item);
+        }
+        await sim.run(sim.random.float() * 4);
       }
-      await sim.run(sim.random.float() * 4);
+    };
+    for (const fault of ["crash", "reset", "pause", "stop"]) {
+      isOver = false;
+      const callers = Promise.all(range(40).map(caller));
+      callers.catch(() => {});
+      await sim.run(200 + sim.random.float() * 200);
+      const owner = world.ownerOf("k");
+      if (fault === "crash") {
+        sim.partitionOneWay([owner.name], ["user"]);
+        await sim.run(50);
+        owner.crash({ connections: sim.random.pick(["silent", "reset"]) });
+        sim.heal();
+      } else if (fault === "reset") sim.reset("user", owner.name);
+      else if (fault === "pause") owner.pause(6000);
+      const stopping = fault === "stop" ? owner.stop() : undefined;
+      await sim.run(100);
+      isOver = true;
+      await Promise.all([callers, stopping]);
+      if (owner.state !== "running" && fault !== "pause") await owner.start();
+      await sim.run(15_000);
     }
-  };
-  for (const fault of ["crash", "reset", "pause", "stop"]) {
-    isOver = false;
-    const callers = Promise.all(range(40).map(caller));
-    callers.catch(() => {});
-    await sim.run(200 + sim.random.float() * 200);
-    const owner = world.ownerOf("k");
-    if (fault === "crash") {
-      sim.partitionOneWay([owner.name], ["user"]);
-      await sim.run(50);
-      owner.crash({ connections: sim.random.pick(["silent", "reset"]) });
-      sim.heal();
-    } else if (fault === "reset") sim.reset("user", owner.name);
-    else if (fault === "pause") owner.pause(6000);
-    const stopping = fault === "stop" ? owner.stop() : undefined;
-    await sim.run(100);
-    isOver = true;
-    await Promise.all([callers, stopping]);
-    if (owner.state !== "running" && fault !== "pause") await owner.start();
-    await sim.run(15_000);
-  }
-  assert.deepEqual(await world.session("k").read(undefined, patient), pushed);
-  assert.ok(lengthsSeen.length > 0);
-});
+    assert.deepEqual(await world.session("k").read(undefined, patient), pushed);
+    assert.ok(lengthsSeen.length > 0);
+  },
+);
 
 scenario("a reload of the caller keeps the order of its calls", once, async (sim) => {
   const world = await slowNetwork(sim);

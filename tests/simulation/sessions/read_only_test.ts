@@ -4,7 +4,7 @@ import { z } from "zod";
 import { services } from "../../../core/contracts/services.ts";
 import { codeOf, defineSession, type SessionContext } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { type Program, ProgramCluster, sleep } from "./program.ts";
 
@@ -92,7 +92,7 @@ scenario("a deposed primary answers no read", once, async (sim) => {
   await assert.rejects(cluster.node(owner).session(account, "k").balance());
 });
 
-scenario("reads see a transaction on all shards or on none, whatever crashes", {
+extendedScenario("reads see a transaction on all shards or on none, whatever crashes", {
   ...once,
   seeds: 3,
 }, async (sim) => {

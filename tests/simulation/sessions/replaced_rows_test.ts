@@ -4,7 +4,7 @@ import { z } from "zod";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { defineSession } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { once, patient } from "./fixture.ts";
 
@@ -46,54 +46,58 @@ scenario("a new type does not get the rows of a dropped one", once, async (sim) 
   assert.deepEqual(await all(fresh, (it) => it.add(1, patient)), keys.map(() => 2));
 });
 
-scenario("a host that is copied again after a crash has the new rows", once, async (sim) => {
-  const type = typeOf("doc");
-  const plugins = { static: { seeds: ["a:7000"] }, raft: true };
-  const nodes = [];
-  for (const name of "abc") {
-    nodes.push(
-      await sim.node(name, async (host, context) => {
-        const node = await simulatedNode({ plugins })(host, context);
-        node.host(type, handlersOf(20_000));
-        return node;
-      }),
-    );
-  }
-  const user = await sim.node("user", simulatedNode({ node: { type: "rhizomorph" }, plugins }));
-  await sim.run(15_000);
-  let count = 0;
-  const addAll = async () => {
-    count++;
-    const got = await Promise.all(keys.map((it) => user.value.session(type, it).add(1, patient)));
-    assert.deepEqual(got, keys.map(() => count));
-  };
-  const restart = async (node) => {
-    await node.stop();
-    await node.start();
+extendedScenario(
+  "a host that is copied again after a crash has the new rows",
+  once,
+  async (sim) => {
+    const type = typeOf("doc");
+    const plugins = { static: { seeds: ["a:7000"] }, raft: true };
+    const nodes = [];
+    for (const name of "abc") {
+      nodes.push(
+        await sim.node(name, async (host, context) => {
+          const node = await simulatedNode({ plugins })(host, context);
+          node.host(type, handlersOf(20_000));
+          return node;
+        }),
+      );
+    }
+    const user = await sim.node("user", simulatedNode({ node: { type: "rhizomorph" }, plugins }));
     await sim.run(15_000);
-  };
-  const [a, b, c] = nodes;
-  await addAll();
-  await assertHeals(sim, nodes);
-  await restart(c); // Its rows are on disk now.
-  await assertHeals(sim, nodes);
-  await addAll(); // Differences, whose bases the replay of the journal reads.
-  await sim.run(2000);
-  c.crash();
-  await sim.run(20_000);
-  await addAll();
-  await addAll();
-  for (const node of [a, b]) await restart(node);
-  await addAll();
-  await sim.run(600_000);
-  await c.start();
-  await assertHeals(sim, nodes);
-  const routes = user.value.get(replicationLog).routes("doc");
-  for (const node of [a, b]) await node.value.drain().catch(() => {});
-  await sim.run(10_000);
-  assert.equal(routes.owner(0), "c");
-  const got = await Promise.all(
-    keys.map((it) => user.value.session(type, it).read(undefined, patient)),
-  );
-  assert.deepEqual(got, keys.map(() => count));
-});
+    let count = 0;
+    const addAll = async () => {
+      count++;
+      const got = await Promise.all(keys.map((it) => user.value.session(type, it).add(1, patient)));
+      assert.deepEqual(got, keys.map(() => count));
+    };
+    const restart = async (node) => {
+      await node.stop();
+      await node.start();
+      await sim.run(15_000);
+    };
+    const [a, b, c] = nodes;
+    await addAll();
+    await assertHeals(sim, nodes);
+    await restart(c); // Its rows are on disk now.
+    await assertHeals(sim, nodes);
+    await addAll(); // Differences, whose bases the replay of the journal reads.
+    await sim.run(2000);
+    c.crash();
+    await sim.run(20_000);
+    await addAll();
+    await addAll();
+    for (const node of [a, b]) await restart(node);
+    await addAll();
+    await sim.run(600_000);
+    await c.start();
+    await assertHeals(sim, nodes);
+    const routes = user.value.get(replicationLog).routes("doc");
+    for (const node of [a, b]) await node.value.drain().catch(() => {});
+    await sim.run(10_000);
+    assert.equal(routes.owner(0), "c");
+    const got = await Promise.all(
+      keys.map((it) => user.value.session(type, it).read(undefined, patient)),
+    );
+    assert.deepEqual(got, keys.map(() => count));
+  },
+);

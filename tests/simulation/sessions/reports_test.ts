@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { defineSession } from "../../../mod.ts";
 import { ShardCopy } from "../../../plugins/data/shards/store/copy/shard_copy.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { list, listParts, once, patient, SessionWorld } from "./fixture.ts";
 
 const keys = (count: number) => Array.from({ length: count }, (_, at) => `key${at}`);
@@ -92,7 +92,7 @@ scenario(
 );
 
 // https://github.com/citusdata/citus/issues/1030
-scenario(
+extendedScenario(
   "recovery that overtakes a paused coordinator keeps a transaction atomic",
   once,
   async (sim) => {

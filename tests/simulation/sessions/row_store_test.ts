@@ -7,7 +7,7 @@ import { forEachConcurrently } from "../../../core/kit/concurrency.ts";
 import { defineSession } from "../../../mod.ts";
 import { ShardDatabase } from "../../../plugins/data/shards/store/database/database.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { flattenTrees } from "../shards/old_layouts.ts";
 import { once, patient } from "./fixture.ts";
@@ -197,24 +197,28 @@ scenario("a slow read holds up only its key, whose calls keep their order", once
   }
 });
 
-scenario("a copy finishes although more is written meanwhile than it has", once, async (sim) => {
-  const { nodes, user, host, write, writeAll } = await start(sim, "ab");
-  await writeAll(160, 250_000);
-  for (const other of "ab") {
-    sim.link(other, "c", { delay: { kind: "uniform", minMs: 100, maxMs: 101 } });
-  }
-  const copies = async () =>
-    (await user.value.get(replicationLog).status())[0].shards[0].copies.length;
-  host("c");
-  // A chunk takes a round trip, in which twice as much is written.
-  for (let round = 0; await copies() < 3; round++) {
-    assert.ok(round < 120, "the copy has started again");
-    await Promise.all([sim.run(200), ...[0, 1, 2, 3, 4, 5].map((key) => write(key, 250_000))]);
-  }
-  for (const node of nodes.slice(0, 2)) {
-    await node.stop();
-    await node.start();
-    await assertHeals(sim, nodes);
-  }
-  await writeAll(160, 1);
-});
+extendedScenario(
+  "a copy finishes although more is written meanwhile than it has",
+  once,
+  async (sim) => {
+    const { nodes, user, host, write, writeAll } = await start(sim, "ab");
+    await writeAll(160, 250_000);
+    for (const other of "ab") {
+      sim.link(other, "c", { delay: { kind: "uniform", minMs: 100, maxMs: 101 } });
+    }
+    const copies = async () =>
+      (await user.value.get(replicationLog).status())[0].shards[0].copies.length;
+    host("c");
+    // A chunk takes a round trip, in which twice as much is written.
+    for (let round = 0; await copies() < 3; round++) {
+      assert.ok(round < 120, "the copy has started again");
+      await Promise.all([sim.run(200), ...[0, 1, 2, 3, 4, 5].map((key) => write(key, 250_000))]);
+    }
+    for (const node of nodes.slice(0, 2)) {
+      await node.stop();
+      await node.start();
+      await assertHeals(sim, nodes);
+    }
+    await writeAll(160, 1);
+  },
+);

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { shardsTable } from "../../../core/contracts/replication_log.ts";
 import { formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { item, Items, keyOf, once, patient } from "../indexes/fixture.ts";
 
 const withState = (shape, parts = {}) =>
@@ -13,29 +13,33 @@ const loose = withState({});
 const numeric = withState({ rank: z.int().optional() });
 const blocks = (host) => host.value.health().reports.sessions?.blocksDeploy === true;
 
-scenario("a host without the shard blocks before it lets a restart go on", once, async (sim) => {
-  const items = await Items.start(sim, "abc", loose);
-  await items.set("eve", { rank: "secret" });
-  const canary = items.hosts.find((it) => it !== items.ownerOf(0));
-  const verdict = Promise.withResolvers();
-  const slow = z.unknown().refine(() => verdict.promise);
-  await items.deploy(withState({ rank: slow }), [canary]);
-  assert.equal(canary.value.health().waitingFor, 'to check the stored states of "item"');
-  verdict.resolve(false);
-  await sim.until(() => blocks(canary));
-  assert.notEqual(items.ownerOf(0), canary);
-  assert.match(items.reasons, /the field "rank" is invalid in a session/);
-  assert.doesNotMatch(items.reasons, /"eve"/);
-  assert.ok(sim.logs.some((it) => it.fields?.key === "eve"));
-  assert.doesNotMatch(items.reasons + JSON.stringify(sim.logs), /secret/);
-  assert.equal(canary.value.health().waitingFor, undefined);
+extendedScenario(
+  "a host without the shard blocks before it lets a restart go on",
+  once,
+  async (sim) => {
+    const items = await Items.start(sim, "abc", loose);
+    await items.set("eve", { rank: "secret" });
+    const canary = items.hosts.find((it) => it !== items.ownerOf(0));
+    const verdict = Promise.withResolvers();
+    const slow = z.unknown().refine(() => verdict.promise);
+    await items.deploy(withState({ rank: slow }), [canary]);
+    assert.equal(canary.value.health().waitingFor, 'to check the stored states of "item"');
+    verdict.resolve(false);
+    await sim.until(() => blocks(canary));
+    assert.notEqual(items.ownerOf(0), canary);
+    assert.match(items.reasons, /the field "rank" is invalid in a session/);
+    assert.doesNotMatch(items.reasons, /"eve"/);
+    assert.ok(sim.logs.some((it) => it.fields?.key === "eve"));
+    assert.doesNotMatch(items.reasons + JSON.stringify(sim.logs), /secret/);
+    assert.equal(canary.value.health().waitingFor, undefined);
 
-  const raised = withState({ rank: z.int() }, { stateVersion: 2 });
-  for (const definition of [numeric, numeric, loose, numeric, raised]) {
-    await items.deploy(definition, [canary]);
-    assert.equal(blocks(canary), definition === numeric);
-  }
-});
+    const raised = withState({ rank: z.int() }, { stateVersion: 2 });
+    for (const definition of [numeric, numeric, loose, numeric, raised]) {
+      await items.deploy(definition, [canary]);
+      assert.equal(blocks(canary), definition === numeric);
+    }
+  },
+);
 
 scenario("health does not quote a stored value from the error of migrate", once, async (sim) => {
   const items = await Items.start(sim, "a", loose);
@@ -60,7 +64,7 @@ scenario("states beyond the sample block the next host too, until corrected", on
   assert.equal(items.reasons, "");
 });
 
-scenario("a query that would miss the mismatched states fails", once, async (sim) => {
+extendedScenario("a query that would miss the mismatched states fails", once, async (sim) => {
   const indexes = { byBan: { on: ["isBanned"] }, byRank: { on: ["rank"] } };
   const withBan = (isBanned) => item(indexes, { shards: 1, state: z.looseObject({ isBanned }) });
   const earlier = withBan(z.boolean().optional());
@@ -85,14 +89,18 @@ scenario("a query that would miss the mismatched states fails", once, async (sim
   assert.equal(await query(strict, "byBan", { isBanned: false }).count(), 1);
 });
 
-scenario("the last host finds what old code has stored during the deploy", once, async (sim) => {
-  const items = await Items.start(sim, "abc", loose);
-  const last = items.ownerOf(0);
-  await items.deploy(numeric, items.hosts.filter((it) => it !== last));
-  await items.set("late", { rank: "x" });
-  await items.deploy(numeric, [last]);
-  assert.ok(blocks(last));
-});
+extendedScenario(
+  "the last host finds what old code has stored during the deploy",
+  once,
+  async (sim) => {
+    const items = await Items.start(sim, "abc", loose);
+    const last = items.ownerOf(0);
+    await items.deploy(numeric, items.hosts.filter((it) => it !== last));
+    await items.set("late", { rank: "x" });
+    await items.deploy(numeric, [last]);
+    assert.ok(blocks(last));
+  },
+);
 
 scenario("a worker that may not list sessions checks them as a host", once, async (sim) => {
   const items = await Items.start(sim, "a", loose);
@@ -102,7 +110,7 @@ scenario("a worker that may not list sessions checks them as a host", once, asyn
   await sim.until(() => blocks(worker));
 });
 
-scenario("a new worker does not end the check while old hosts run", once, async (sim) => {
+extendedScenario("a new worker does not end the check while old hosts run", once, async (sim) => {
   const parts = { shards: 8 };
   const items = await Items.start(sim, "abc", withState({}, parts));
   await items.set("eve", { rank: 1 });

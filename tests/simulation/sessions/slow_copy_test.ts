@@ -4,7 +4,7 @@ import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { defineSession } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { listParts, once, patient, SessionWorld } from "./fixture.ts";
 
 const stateBytes = 60_000;
@@ -69,20 +69,24 @@ scenario("a copy on a slow link catches up, and health names it meanwhile", once
   await sim.until(() => shard.primary.value.health().status === "healthy", 5000);
 });
 
-scenario("a slow copy holds up neither a backup nor, for long, a commit", once, async (sim) => {
-  await using shard = await startLagging(sim, 96, 600_000);
-  await sim.until(() => shard.latenciesMs.at(-1)! > 500, 60_000);
-  await sim.run(10_000);
-  const sinceMs = sim.now;
-  await Array.fromAsync(shard.backup.value.get(backups).take());
-  assert(sim.now - sinceMs < 20_000, `the backup took ${sim.now - sinceMs} ms`);
-  // A handover waits for 2 s: for the handlers' commits, and then for the last one.
-  const worstMs = Math.max(...shard.latenciesMs);
-  assert(worstMs < 1000, `a write took ${worstMs} ms`);
-});
+extendedScenario(
+  "a slow copy holds up neither a backup nor, for long, a commit",
+  once,
+  async (sim) => {
+    await using shard = await startLagging(sim, 96, 600_000);
+    await sim.until(() => shard.latenciesMs.at(-1)! > 500, 60_000);
+    await sim.run(10_000);
+    const sinceMs = sim.now;
+    await Array.fromAsync(shard.backup.value.get(backups).take());
+    assert(sim.now - sinceMs < 20_000, `the backup took ${sim.now - sinceMs} ms`);
+    // A handover waits for 2 s: for the handlers' commits, and then for the last one.
+    const worstMs = Math.max(...shard.latenciesMs);
+    assert(worstMs < 1000, `a write took ${worstMs} ms`);
+  },
+);
 
 for (const [callers, bytesPerSecond, limitSeconds] of [[0, 100_000, 60], [1, 150_000, 150]]) {
-  scenario(
+  extendedScenario(
     `a copy whose appends take seconds catches up beside ${callers} callers`,
     once,
     async (sim) => {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { type CallContext, codeOf, defineService, defineSession, type Node } from "../../../mod.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { type Program, ProgramCluster, sleep } from "./program.ts";
 
@@ -61,25 +61,29 @@ scenario(
 );
 
 for (const [handlerMs, movedWithinMs] of [[800, 10_000], [10_000, 320_000]]) {
-  scenario(`a shard moves under overlapping handlers of ${handlerMs} ms`, once, async (sim) => {
-    const { runs, program } = payments(sim);
-    const cluster = await ProgramCluster.start(sim, "abc", program, "a");
-    const calls = [];
-    const hostedAt = sim.now + 2 * handlerMs;
-    let at = 0;
-    for (let isAdded = false; new Set(cluster.owners("order")).size === 1;) {
-      // The shards take turns, so that none is ever idle.
-      while (cluster.routes("order").shardOf(`k${++at}`) !== calls.length % 4);
-      calls.push(cluster.node("b").session(order, `k${at}`).pay(handlerMs));
-      await sim.run(handlerMs / 12);
-      if (!isAdded && (isAdded = sim.now >= hostedAt)) {
-        for (const it of "bc") program(cluster.node(it));
+  extendedScenario(
+    `a shard moves under overlapping handlers of ${handlerMs} ms`,
+    once,
+    async (sim) => {
+      const { runs, program } = payments(sim);
+      const cluster = await ProgramCluster.start(sim, "abc", program, "a");
+      const calls = [];
+      const hostedAt = sim.now + 2 * handlerMs;
+      let at = 0;
+      for (let isAdded = false; new Set(cluster.owners("order")).size === 1;) {
+        // The shards take turns, so that none is ever idle.
+        while (cluster.routes("order").shardOf(`k${++at}`) !== calls.length % 4);
+        calls.push(cluster.node("b").session(order, `k${at}`).pay(handlerMs));
+        await sim.run(handlerMs / 12);
+        if (!isAdded && (isAdded = sim.now >= hostedAt)) {
+          for (const it of "bc") program(cluster.node(it));
+        }
+        assert.ok(sim.now < hostedAt + movedWithinMs, "no shard has moved");
       }
-      assert.ok(sim.now < hostedAt + movedWithinMs, "no shard has moved");
-    }
-    assert.deepEqual(new Set(await Promise.all(calls)), new Set([1]));
-    assert.equal(runs.length, calls.length);
-  });
+      assert.deepEqual(new Set(await Promise.all(calls)), new Set([1]));
+      assert.equal(runs.length, calls.length);
+    },
+  );
 }
 
 const orderWithNotes = defineSession("order", {
@@ -106,7 +110,7 @@ async function besideCanary(sim: Simulation, program: Program) {
   return { session: cluster.node("a").session(orderWithNotes, key), neighbours };
 }
 
-scenario("a new method is answered beside a stream of slow calls", once, async (sim) => {
+extendedScenario("a new method is answered beside a stream of slow calls", once, async (sim) => {
   const { runs, program } = payments(sim);
   const { session, neighbours } = await besideCanary(sim, program);
   const calls: Promise<unknown>[] = [];
@@ -119,23 +123,27 @@ scenario("a new method is answered beside a stream of slow calls", once, async (
   assert.ok(runs.every((it) => !it.signal.aborted));
 });
 
-scenario("a call that waits for a newer host fails no later call of its key", once, async (sim) => {
-  const { runs, program } = payments(sim);
-  const { session, neighbours: [earlier, slow, timed] } = await besideCanary(sim, program);
-  await earlier.pay(2500);
-  const payment = slow.pay(120_000);
-  await sim.run(100);
-  const note = assert.rejects(session.note(), {
-    code: "unavailable",
-    mayHaveRun: false,
-    message: /needs version 2.*later calls/,
-  });
-  await sim.run(500);
-  await Promise.all([note, session.payLater(0, { timeout: "2s" }), timed.payLater(1)]);
-  // Slow handlers are held back only while a call waits for the move.
-  await sim.until(() => runs.length === 3, 5000);
-  await payment;
-});
+extendedScenario(
+  "a call that waits for a newer host fails no later call of its key",
+  once,
+  async (sim) => {
+    const { runs, program } = payments(sim);
+    const { session, neighbours: [earlier, slow, timed] } = await besideCanary(sim, program);
+    await earlier.pay(2500);
+    const payment = slow.pay(120_000);
+    await sim.run(100);
+    const note = assert.rejects(session.note(), {
+      code: "unavailable",
+      mayHaveRun: false,
+      message: /needs version 2.*later calls/,
+    });
+    await sim.run(500);
+    await Promise.all([note, session.payLater(0, { timeout: "2s" }), timed.payLater(1)]);
+    // Slow handlers are held back only while a call waits for the move.
+    await sim.until(() => runs.length === 3, 5000);
+    await payment;
+  },
+);
 
 scenario(
   "a drain waits for its timeout, and then aborts a handler before it runs again",

@@ -12,7 +12,7 @@ import {
   ids,
   type Version,
 } from "../../harness/ticket_load.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { once } from "./fixture.ts";
 
@@ -67,13 +67,17 @@ async function start(
   return { ...shop, nodes };
 }
 
-scenario("the ticket shop is deployed and rolled back with no failed call", once, async (sim) => {
-  using _providers = recordProviders();
-  const shop = await start(sim);
-  using customers = new Customers(shop, 300);
-  await deployAndRollBack(shop, customers);
-  await assertHeals(sim, shop.nodes);
-});
+extendedScenario(
+  "the ticket shop is deployed and rolled back with no failed call",
+  once,
+  async (sim) => {
+    using _providers = recordProviders();
+    const shop = await start(sim);
+    using customers = new Customers(shop, 300);
+    await deployAndRollBack(shop, customers);
+    await assertHeals(sim, shop.nodes);
+  },
+);
 
 scenario("both versions keep an email unique and a list of orders live", once, async (sim) => {
   using _providers = recordProviders();
@@ -120,38 +124,42 @@ scenario("both versions keep an email unique and a list of orders live", once, a
   await assertHeals(sim, shop.nodes);
 });
 
-scenario("checkouts that are repeated after crashes sell each seat once", once, async (sim) => {
-  using providers = recordProviders();
-  const shop = await start(sim, new Map([["a", 2], ["b", 2]]));
-  using customers = new Customers(shop, 300, true);
-  customers.version = 2;
-  // A checkout takes a few ms, so a crash at a random time would hardly ever interrupt one.
-  for (const moment of ["before its commit", "after its commit"]) {
-    await customers.progress();
-    let victim: SimNode<Node> | undefined;
-    for (const node of shop.nodes) {
-      node.value.use(async (call, next) => {
-        if (call.side !== "server" || call.method !== "checkout") return await next();
-        const result = next();
-        await (moment === "before its commit" ? Promise.race([sim.run(3), result]) : result);
-        if (victim !== undefined) return await result;
-        victim = node;
-        result.catch(() => {});
-        await new Promise(() => {}); // The crash comes before the answer.
-      });
+extendedScenario(
+  "checkouts that are repeated after crashes sell each seat once",
+  once,
+  async (sim) => {
+    using providers = recordProviders();
+    const shop = await start(sim, new Map([["a", 2], ["b", 2]]));
+    using customers = new Customers(shop, 300, true);
+    customers.version = 2;
+    // A checkout takes a few ms, so a crash at a random time would hardly ever interrupt one.
+    for (const moment of ["before its commit", "after its commit"]) {
+      await customers.progress();
+      let victim: SimNode<Node> | undefined;
+      for (const node of shop.nodes) {
+        node.value.use(async (call, next) => {
+          if (call.side !== "server" || call.method !== "checkout") return await next();
+          const result = next();
+          await (moment === "before its commit" ? Promise.race([sim.run(3), result]) : result);
+          if (victim !== undefined) return await result;
+          victim = node;
+          result.catch(() => {});
+          await new Promise(() => {}); // The crash comes before the answer.
+        });
+      }
+      await sim.until(() => victim !== undefined);
+      victim!.crash({ connections: "reset" });
+      await sim.run(sim.random.below(4000));
+      await victim!.start();
     }
-    await sim.until(() => victim !== undefined);
-    victim!.crash({ connections: "reset" });
-    await sim.run(sim.random.below(4000));
-    await victim!.start();
-  }
-  const orders = await customers.checkSales();
-  const refunded = shop.call(1, "checkout", { ...orders[0], order: crypto.randomUUID() });
-  await assert.rejects(refunded, { errorName: "soldOut" });
-  const paid = providers.charges.values().reduce((a, b) => a + b);
-  assert.equal(paid, orders.flatMap((it) => it.seats).length * v1.seatCents);
-  await shop.until("a receipt for each order", () => providers.mails.size === orders.length);
-  assert.ok(customers.repeated.filter((it) => it.startsWith("checkout")).length >= 2);
-  await customers.checkGuests();
-  await assertHeals(sim, shop.nodes);
-});
+    const orders = await customers.checkSales();
+    const refunded = shop.call(1, "checkout", { ...orders[0], order: crypto.randomUUID() });
+    await assert.rejects(refunded, { errorName: "soldOut" });
+    const paid = providers.charges.values().reduce((a, b) => a + b);
+    assert.equal(paid, orders.flatMap((it) => it.seats).length * v1.seatCents);
+    await shop.until("a receipt for each order", () => providers.mails.size === orders.length);
+    assert.ok(customers.repeated.filter((it) => it.startsWith("checkout")).length >= 2);
+    await customers.checkGuests();
+    await assertHeals(sim, shop.nodes);
+  },
+);

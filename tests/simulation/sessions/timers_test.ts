@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession, type HostSessionOptions } from "../../../mod.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { ProgramCluster, sleep } from "./program.ts";
 
@@ -59,7 +59,7 @@ scenario("a repeating timer keeps its rhythm, skips missed runs and can clear it
   assert.equal(await world.session().rings(), 6);
 });
 
-scenario("a repeating timer does not keep its session from expiring", {
+extendedScenario("a repeating timer does not keep its session from expiring", {
   ...once,
   maxVirtualMs: 6e6,
 }, async (sim) => {

@@ -4,7 +4,7 @@ import { databases } from "../../../core/contracts/store.ts";
 import { backups } from "../../../plugin.ts";
 import { storedRows, storeRows } from "../../harness/session_rows.ts";
 import { sampled } from "../../harness/seeds.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { many, once } from "../queues/fixture.ts";
 import { LossWorld, mails, order, patient } from "./loss_fixture.ts";
 
@@ -100,14 +100,18 @@ for (const [kind, [choose, line]] of sampled(Object.entries(kinds))) {
   });
 }
 
-scenario("everything works after the loss of random rows", { ...once, seeds: 20 }, async (sim) => {
-  const share = sim.random.pick([0.03, 0.1, 0.4]);
-  const { world, lost } = await afterLoss(
-    sim,
-    (rows) => rows.filter(() => sim.random.chance(share)),
-  );
-  await world.assertWorks(lost);
-});
+extendedScenario(
+  "everything works after the loss of random rows",
+  { ...once, seeds: 20 },
+  async (sim) => {
+    const share = sim.random.pick([0.03, 0.1, 0.4]);
+    const { world, lost } = await afterLoss(
+      sim,
+      (rows) => rows.filter(() => sim.random.chance(share)),
+    );
+    await world.assertWorks(lost);
+  },
+);
 
 scenario("only an operator's retry repeats a lost step", once, async (sim) => {
   const { world } = await afterLoss(sim, (rows) => [
@@ -205,7 +209,7 @@ async function duringRepair(sim, before = (_world) => {}): Promise<LossWorld> {
   return world;
 }
 
-scenario("a repair survives crashes", { ...once, seeds: 3 }, async (sim) => {
+extendedScenario("a repair survives crashes", { ...once, seeds: 3 }, async (sim) => {
   const world = await duringRepair(sim);
   const [host] = world.cluster.hosts;
   const isRepairing = () => /"mycnet.queues" is being repaired/.test(world.cluster.reasons);

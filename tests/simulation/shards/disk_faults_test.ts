@@ -3,10 +3,18 @@ import assert from "node:assert/strict";
 import { ShardCopy } from "@mycnet/protocols/replication";
 import { simulate } from "../../../simulation.ts";
 import { diskFaults, options, upgradeFaults } from "./disk_faults.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario } from "../harness.ts";
 
-scenario("one damaged disk loses nothing, and all heals", { ...options, seeds: 10 }, diskFaults);
-scenario("faults around a conversion lose nothing", { ...options, seeds: 10 }, upgradeFaults);
+extendedScenario(
+  "one damaged disk loses nothing, and all heals",
+  { ...options, seeds: 10 },
+  diskFaults,
+);
+extendedScenario(
+  "faults around a conversion lose nothing",
+  { ...options, seeds: 10 },
+  upgradeFaults,
+);
 
 /** A seed that shows the planted fault. After a change to the runtime, a later one may be needed. */
 const firstSeed = 114;

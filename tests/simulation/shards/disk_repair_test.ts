@@ -8,7 +8,7 @@ import { damage, raftFiles, storeOf } from "../coordination/damage.ts";
 import { damageJournal, journalsOf } from "../damaged_disk.ts";
 import { options } from "./disk_faults.ts";
 import { DiskWorld, keys } from "./disk_fixture.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { LogWorld } from "./fixture.ts";
 
 const once = { ...options, seeds: 1, maxVirtualMs: 3_600_000 };
@@ -43,7 +43,7 @@ async function acceptLossOfAll(sim: Simulation) {
   return { world, old };
 }
 
-scenario("a sessions.db from before an accepted loss is not used", once, async (sim) => {
+extendedScenario("a sessions.db from before an accepted loss is not used", once, async (sim) => {
   const started = await acceptLossOfAll(sim);
   using world = started.world;
   const { old } = started;
@@ -57,7 +57,7 @@ scenario("a sessions.db from before an accepted loss is not used", once, async (
   await world.assertIntact();
 });
 
-scenario("all files from before an accepted loss are not used", few, async (sim) => {
+extendedScenario("all files from before an accepted loss are not used", few, async (sim) => {
   const started = await acceptLossOfAll(sim);
   using world = started.world;
   const { old } = started;
@@ -143,27 +143,31 @@ scenario("a host repairs its sessions.db three times", few, async (sim) => {
 });
 
 for (const kind of ["shards", "raft"]) {
-  scenario(`a crash in the repair of ${kind}-* keeps the damaged file`, once, async (sim) => {
-    const world = await LogWorld.start(sim, "abc", { entryBytes: 100_000 });
-    const { b } = world.nodes;
-    for (let at = 0; at < 13; at++) await world.appendToAll();
-    b.crash();
-    const names = (await storeOf(b).list())
-      .filter((it) => it.startsWith(`${kind}-`) && it.endsWith(".journal"));
-    if (kind === "raft") await damage(sim, b, "a flipped bit in an earlier write", new Map());
-    else await storeOf(b).write(names[1], b.disk.peek(names[1])!.slice(0, 200_000));
-    b.start().catch(() => {});
-    await closely(sim, () => !b.disk.peek(names[0]));
-    b.crash();
-    await b.start();
-    await sim.run(30_000);
-    await world.assertIntact();
-    const kept = (await storeOf(b).list()).filter((it) => it.startsWith("damaged-"));
-    assert.ok(kept.includes(`damaged-${names[0]}`), `${names[0]} is gone; kept: ${kept}`);
-  });
+  extendedScenario(
+    `a crash in the repair of ${kind}-* keeps the damaged file`,
+    once,
+    async (sim) => {
+      const world = await LogWorld.start(sim, "abc", { entryBytes: 100_000 });
+      const { b } = world.nodes;
+      for (let at = 0; at < 13; at++) await world.appendToAll();
+      b.crash();
+      const names = (await storeOf(b).list())
+        .filter((it) => it.startsWith(`${kind}-`) && it.endsWith(".journal"));
+      if (kind === "raft") await damage(sim, b, "a flipped bit in an earlier write", new Map());
+      else await storeOf(b).write(names[1], b.disk.peek(names[1])!.slice(0, 200_000));
+      b.start().catch(() => {});
+      await closely(sim, () => !b.disk.peek(names[0]));
+      b.crash();
+      await b.start();
+      await sim.run(30_000);
+      await world.assertIntact();
+      const kept = (await storeOf(b).list()).filter((it) => it.startsWith("damaged-"));
+      assert.ok(kept.includes(`damaged-${names[0]}`), `${names[0]} is gone; kept: ${kept}`);
+    },
+  );
 }
 
-scenario("a repair on a full disk finishes once there is space", few, async (sim) => {
+extendedScenario("a repair on a full disk finishes once there is space", few, async (sim) => {
   using world = await DiskWorld.start(sim, "abc");
   const host = world.ownerOf(keys[0]);
   await world.changeAll();
@@ -310,7 +314,7 @@ scenario(
   },
 );
 
-scenario("the last running copy loses its tail", few, async (sim) => {
+extendedScenario("the last running copy loses its tail", few, async (sim) => {
   const world = await LogWorld.start(sim, "xyz", { voters: "v" });
   const { z } = world.nodes;
   const [name] = await journalsOf(z);
@@ -344,7 +348,7 @@ scenario("a copy is damaged while the members change", few, async (sim) => {
   await world.assertIntact();
 });
 
-scenario("a shard's snapshot is read from a damaged sessions.db", few, async (sim) => {
+extendedScenario("a shard's snapshot is read from a damaged sessions.db", few, async (sim) => {
   using world = await DiskWorld.start(sim, "abcd");
   await world.changeAll();
   for (const host of world.hosts) {
@@ -390,7 +394,7 @@ const faults: Record<string, (world: DiskWorld, host, other) => () => unknown> =
 };
 
 for (const [name, inject] of Object.entries(faults)) {
-  scenario(`health is true during and after ${name}`, once, async (sim) => {
+  extendedScenario(`health is true during and after ${name}`, once, async (sim) => {
     using world = await DiskWorld.start(sim, "abc");
     const host = world.ownerOf(keys[0]);
     const undo = inject(world, host, sim.random.pick(world.hosts.filter((it) => it !== host)));

@@ -2,10 +2,10 @@
 import assert from "node:assert/strict";
 import { Channel } from "../../../plugins/data/replication_log/hosts/channel.ts";
 import { statusType } from "../../../plugins/data/replication_log/hosts/host_monitor.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { LogWorld } from "./fixture.ts";
 
-scenario(
+extendedScenario(
   "18 idle hosts ping few others, and fail over as fast",
   { seeds: 1, runs: 1 },
   async (sim) => {

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { hostOrders, Orders } from "../../../examples/distributed_query/orders.ts";
 import type { Node } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Cluster, sleep } from "../queues/fixture.ts";
 import { LogWorld } from "./fixture.ts";
 
@@ -57,7 +57,7 @@ scenario("a shard that moves as it gets its first backup fails no commit", seede
 });
 
 for (const fault of ["stop", "crash", "partition"] as const) {
-  scenario(
+  extendedScenario(
     `the distributed query stores each order once through a ${fault}`,
     seeded,
     async (sim) => {

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { readLeaseMs, ReadLeases } from "@mycnet/protocols/replication";
 import { simulate, type Simulation } from "../../../simulation.ts";
-import { scenario, withSeed } from "../harness.ts";
+import { extendedScenario, scenario, withSeed } from "../harness.ts";
 import { LogWorld } from "./fixture.ts";
 
 const once = { seeds: 1, runs: 1, network: { delay: { kind: "constant", ms: 0.5 } } } as const;
@@ -107,40 +107,44 @@ scenario("leases delay a failover by at most their length", once, async (sim) =>
   assert.equal(world.primaries(0).length, 2);
 });
 
-scenario("leased reads stay current under faults and moves", { ...once, seeds: 3 }, async (sim) => {
-  const { random } = sim;
-  const world = await start(sim, true);
-  for (const name of world.hosts) sim.clock(name).drift(random.pick([-100_000, 100_000]));
-  const faults = [
-    async (name: string) => {
-      using _cut = sim.partition([name], [..."vabc"].filter((it) => it !== name));
-      await sim.run(random.below(500));
-    },
-    (name: string) => world.nodes[name].pause(random.below(500)),
-    async (name: string) => {
-      world.nodes[name].crash();
-      await world.nodes[name].start();
-    },
-    async (name: string) => {
-      await world.nodes[name].stop();
-      await world.nodes[name].start();
-    },
-  ];
-  for (let round = 0; round < 4; round++) {
-    const [primary = "a"] = world.primaries(0);
-    const other = random.pick(world.hosts.filter((it) => it !== primary));
-    const strike = (name: string) =>
-      sim.run(random.below(200)).then(() => random.pick(faults)(name));
-    await Promise.all([
-      underLoad(world, 1200),
-      strike(primary),
-      strike(other),
-      round === 2 && world.add("d"),
-    ]);
-  }
-  await sim.run(20_000);
-  await world.assertIntact();
-});
+extendedScenario(
+  "leased reads stay current under faults and moves",
+  { ...once, seeds: 3 },
+  async (sim) => {
+    const { random } = sim;
+    const world = await start(sim, true);
+    for (const name of world.hosts) sim.clock(name).drift(random.pick([-100_000, 100_000]));
+    const faults = [
+      async (name: string) => {
+        using _cut = sim.partition([name], [..."vabc"].filter((it) => it !== name));
+        await sim.run(random.below(500));
+      },
+      (name: string) => world.nodes[name].pause(random.below(500)),
+      async (name: string) => {
+        world.nodes[name].crash();
+        await world.nodes[name].start();
+      },
+      async (name: string) => {
+        await world.nodes[name].stop();
+        await world.nodes[name].start();
+      },
+    ];
+    for (let round = 0; round < 4; round++) {
+      const [primary = "a"] = world.primaries(0);
+      const other = random.pick(world.hosts.filter((it) => it !== primary));
+      const strike = (name: string) =>
+        sim.run(random.below(200)).then(() => random.pick(faults)(name));
+      await Promise.all([
+        underLoad(world, 1200),
+        strike(primary),
+        strike(other),
+        round === 2 && world.add("d"),
+      ]);
+    }
+    await sim.run(20_000);
+    await world.assertIntact();
+  },
+);
 
 const { beginRead } = ReadLeases.prototype;
 const everLeased = new WeakSet();

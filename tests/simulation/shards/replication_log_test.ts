@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { LogWorld } from "./fixture.ts";
 
@@ -43,14 +43,18 @@ for (const [connections, limitMs] of [["clean", 1000], ["silent", 3000]] as cons
   });
 }
 
-scenario("a power loss of all nodes loses nothing across checkpoints", once, async (sim) => {
-  const world = await LogWorld.start(sim, "abc", { entryBytes: 400_000 });
-  for (let round = 0; round < 14; round++) await world.appendToAll();
-  assert.ok(world.stored.get("a")!.every((it) => it.values.length > 0));
-  for (const name of "abc") sim.crash(name);
-  for (const name of "abc") await sim.restart(name);
-  await world.assertIntact();
-});
+extendedScenario(
+  "a power loss of all nodes loses nothing across checkpoints",
+  once,
+  async (sim) => {
+    const world = await LogWorld.start(sim, "abc", { entryBytes: 400_000 });
+    for (let round = 0; round < 14; round++) await world.appendToAll();
+    assert.ok(world.stored.get("a")!.every((it) => it.values.length > 0));
+    for (const name of "abc") sim.crash(name);
+    for (const name of "abc") await sim.restart(name);
+    await world.assertIntact();
+  },
+);
 
 scenario("a paused former primary commits and confirms nothing", once, async (sim) => {
   const world = await LogWorld.start(sim, "xyz", workers);
@@ -248,7 +252,7 @@ scenario(
   },
 );
 
-scenario("random faults lose no acknowledged entry", { ...once, seeds: 4 }, async (sim) => {
+extendedScenario("random faults lose no acknowledged entry", { ...once, seeds: 4 }, async (sim) => {
   const { random } = sim;
   const hosts = [..."wxyz"];
   const config = { replaceAfter: "2s" };

@@ -1,6 +1,6 @@
 // Faults that were reported for similar systems, replayed against the replication log.
 import assert from "node:assert/strict";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { keepAppending, LogWorld } from "./fixture.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
@@ -92,23 +92,27 @@ scenario(
 
 // https://github.com/elastic/elasticsearch/issues/29531
 for (const delayMs of [2000, 12_000]) {
-  scenario(`shards leave a disk that takes ${delayMs} ms for each operation`, once, async (sim) => {
-    const world = await LogWorld.start(sim, "xyz", workers);
-    {
-      using _load = keepAppending(world, 500);
-      world.nodes.x.disk.delayMs = delayMs;
-      await sim.run(30_000);
-      for (let count = 0; count < 15; count++) {
-        assert.ok(!(await members(world)).flat().includes("x"));
-        await sim.run(1000);
+  extendedScenario(
+    `shards leave a disk that takes ${delayMs} ms for each operation`,
+    once,
+    async (sim) => {
+      const world = await LogWorld.start(sim, "xyz", workers);
+      {
+        using _load = keepAppending(world, 500);
+        world.nodes.x.disk.delayMs = delayMs;
+        await sim.run(30_000);
+        for (let count = 0; count < 15; count++) {
+          assert.ok(!(await members(world)).flat().includes("x"));
+          await sim.run(1000);
+        }
+        assert.match(health(world, "x").reason, /disk/);
       }
-      assert.match(health(world, "x").reason, /disk/);
-    }
-    world.nodes.x.disk.delayMs = 0;
-    await sim.until(() => health(world, "x").status === "healthy", 120_000);
-    await world.assertIntact();
-    assert.ok((await members(world)).every((it) => it.length === 3));
-  });
+      world.nodes.x.disk.delayMs = 0;
+      await sim.until(() => health(world, "x").status === "healthy", 120_000);
+      await world.assertIntact();
+      assert.ok((await members(world)).every((it) => it.length === 3));
+    },
+  );
 }
 
 scenario("shards keep answering when all disks are slow", once, async (sim) => {
@@ -124,25 +128,29 @@ scenario("shards keep answering when all disks are slow", once, async (sim) => {
 
 // https://github.com/elastic/elasticsearch/issues/67873
 for (const fault of ["pause", "partition"]) {
-  scenario(`a host that flaps by ${fault} stays out until it is needed`, once, async (sim) => {
-    const world = await LogWorld.start(sim, "xyz", workers);
-    using load = keepAppending(world, 500);
-    for (let count = 0; count < 5; count++) {
-      {
-        using _cut = fault === "partition" ? sim.partition(["x"], [..."vyz"]) : undefined;
-        if (fault === "pause") sim.pause("x", 3000);
-        await sim.run(3000);
+  extendedScenario(
+    `a host that flaps by ${fault} stays out until it is needed`,
+    once,
+    async (sim) => {
+      const world = await LogWorld.start(sim, "xyz", workers);
+      using load = keepAppending(world, 500);
+      for (let count = 0; count < 5; count++) {
+        {
+          using _cut = fault === "partition" ? sim.partition(["x"], [..."vyz"]) : undefined;
+          if (fault === "pause") sim.pause("x", 3000);
+          await sim.run(3000);
+        }
+        await sim.run(5000);
       }
+      assert.ok(!(await members(world)).flat().includes("x"));
+      assert.match(health(world, "x").reason, /unreachable/);
+      sim.crash("y");
       await sim.run(5000);
-    }
-    assert.ok(!(await members(world)).flat().includes("x"));
-    assert.match(health(world, "x").reason, /unreachable/);
-    sim.crash("y");
-    await sim.run(5000);
-    assert.ok((await members(world)).every((it) => it.includes("x")));
-    load[Symbol.dispose]();
-    await world.assertIntact();
-  });
+      assert.ok((await members(world)).every((it) => it.includes("x")));
+      load[Symbol.dispose]();
+      await world.assertIntact();
+    },
+  );
 }
 
 // https://github.com/cockroachdb/cockroach/issues/8629

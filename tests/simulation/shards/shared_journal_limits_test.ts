@@ -4,7 +4,7 @@ import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { storeOf } from "../coordination/damage.ts";
 import { journalsOf } from "../damaged_disk.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { options } from "./disk_faults.ts";
 import { ManyLogs } from "./many_logs.ts";
 
@@ -38,7 +38,7 @@ function limitDisk(world: ManyLogs, capacity: number): Disposable {
   return { [Symbol.dispose]: () => void Object.assign(stores, { reserve, write }) };
 }
 
-scenario("a long segment that was truncated counts as damaged", once, async (sim) => {
+extendedScenario("a long segment that was truncated counts as damaged", once, async (sim) => {
   const world = await ManyLogs.start(sim, { hosts: "x", logs: ["a", "b"], shards: 640 });
   const { x } = world.nodes;
   const used = (file: string) => x.disk.peek(file)!.findLastIndex((it) => it !== 0) + 1;

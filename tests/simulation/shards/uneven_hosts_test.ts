@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { replicationLog, shardsTable } from "../../../core/contracts/replication_log.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { keepAppending, LogWorld, type WorldOptions } from "./fixture.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
@@ -70,41 +70,45 @@ scenario("copies spread over machines, and a missing label attracts none", once,
   assert.match((await world.status()).advice.join(), /missing on "f"/);
 });
 
-scenario("a reboot moves no copy, and a node that moves renames no other", once, async (sim) => {
-  const boots = { a: 1, b: 2, c: 3, d: 4, e: 4 };
-  const bootIdOf = (name: string) => `00000000-0000-4000-8000-00000000000${boots[name]}`;
-  const world = await LogWorld.start(sim, "abcde", {
-    definition: { shards: 12 },
-    placeOf: (it) => ({ machine: bootIdOf(it) }),
-  });
-  const before = await members(world);
-  const boot = async (name: string, id: number) => {
-    boots[name] = id;
-    await world.nodes[name].start();
-    await sim.run(6000);
-  };
-  for (const name of "de") world.nodes[name].crash();
-  for (const name of "de") {
-    await boot(name, 5);
-    const added = (await members(world)).flatMap((nodes, shard) =>
-      nodes.filter((it) => !before[shard].includes(it))
-    );
-    assert.deepEqual(added, []);
-  }
-  const revisionOf = async (name: string) => {
-    const engine = world.nodes.a.value.get(coordination);
-    return (await engine.read(shardsTable, { key: `numbers/@${name}` })).entries[0].revision;
-  };
-  const revision = await revisionOf("d");
-  // It moves away from a running neighbour, back, and away from a stopped one to a known machine.
-  for (const [stopped, id] of [["e", 6], ["e", 5], ["de", 1]] as const) {
-    for (const name of stopped) world.nodes[name].crash();
-    await boot("e", id);
-    assert.equal(await revisionOf("d"), revision);
-  }
-  const { hosts } = world.nodes.a.value.get(replicationLog).routes("numbers");
-  for (const { node, machine } of hosts) assert.equal(machine, bootIdOf(node));
-});
+extendedScenario(
+  "a reboot moves no copy, and a node that moves renames no other",
+  once,
+  async (sim) => {
+    const boots = { a: 1, b: 2, c: 3, d: 4, e: 4 };
+    const bootIdOf = (name: string) => `00000000-0000-4000-8000-00000000000${boots[name]}`;
+    const world = await LogWorld.start(sim, "abcde", {
+      definition: { shards: 12 },
+      placeOf: (it) => ({ machine: bootIdOf(it) }),
+    });
+    const before = await members(world);
+    const boot = async (name: string, id: number) => {
+      boots[name] = id;
+      await world.nodes[name].start();
+      await sim.run(6000);
+    };
+    for (const name of "de") world.nodes[name].crash();
+    for (const name of "de") {
+      await boot(name, 5);
+      const added = (await members(world)).flatMap((nodes, shard) =>
+        nodes.filter((it) => !before[shard].includes(it))
+      );
+      assert.deepEqual(added, []);
+    }
+    const revisionOf = async (name: string) => {
+      const engine = world.nodes.a.value.get(coordination);
+      return (await engine.read(shardsTable, { key: `numbers/@${name}` })).entries[0].revision;
+    };
+    const revision = await revisionOf("d");
+    // It moves away from a running neighbour, back, and away from a stopped one to a known machine.
+    for (const [stopped, id] of [["e", 6], ["e", 5], ["de", 1]] as const) {
+      for (const name of stopped) world.nodes[name].crash();
+      await boot("e", id);
+      assert.equal(await revisionOf("d"), revision);
+    }
+    const { hosts } = world.nodes.a.value.get(replicationLog).routes("numbers");
+    for (const { node, machine } of hosts) assert.equal(machine, bootIdOf(node));
+  },
+);
 
 scenario("the status says when a log has too few shards for its hosts", once, async (sim) => {
   const world = await LogWorld.start(sim, "abc", { definition: { shards: 2 } });

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession, defineTable } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once, patient } from "../sessions/fixture.ts";
 import { ProgramCluster } from "../sessions/program.ts";
 
@@ -86,7 +86,7 @@ scenario("older code keeps the fields that newer code has added", once, async (s
   assert.deepEqual(await on(cluster, "a", second).get("u", patient), kept);
 });
 
-scenario("a session type becomes a table in a rolling deploy", once, async (sim) => {
+extendedScenario("a session type becomes a table in a rolling deploy", once, async (sim) => {
   const state = z.object({ name: z.string(), cents: z.int() });
   const raise = { input: z.int(), output: z.int() };
   const type = defineSession("item", {

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { defineSession, defineTable } from "../../../mod.ts";
 import { backups, replicationLog, sessions } from "../../../plugin.ts";
 import { ShardRepair } from "../../../plugins/data/shards/repair/shard_repair.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once, patient } from "../sessions/fixture.ts";
 import { ProgramCluster, sleep } from "../sessions/program.ts";
 import { ReadLoad, tallyParts } from "./read_load.ts";
@@ -51,7 +51,7 @@ scenario("reads on a backup whose code has no expiry defer it", once, async (sim
   }
 });
 
-scenario("a slow read on a backup outlasts the backup's stop", once, async (sim) => {
+extendedScenario("a slow read on a backup outlasts the backup's stop", once, async (sim) => {
   const slow = { input: z.int(), output: z.string(), readOnly: true, anyCopy: true };
   const type = defineSession("report", {
     version: 1,
@@ -85,7 +85,7 @@ const events = {
 };
 
 for (const [event, run] of Object.entries(events)) {
-  scenario(`six hosts answer every read rightly during ${event}`, once, async (sim) => {
+  extendedScenario(`six hosts answer every read rightly during ${event}`, once, async (sim) => {
     const cluster = await ProgramCluster.start(sim, "abcdef", hostTally);
     const load = await ReadLoad.start(sim, [..."def"].map((it) => cluster.node(it).table(tally)));
     await run(cluster);
@@ -102,19 +102,23 @@ const commands = {
 };
 
 for (const [command, run] of Object.entries(commands)) {
-  scenario(`a host that is cut off with a lease misses no ${command}`, once, async (sim) => {
-    const cluster = await ProgramCluster.start(sim, "abc", hostTally);
-    const cutOff = cluster.node("a").table(tally);
-    const table = cluster.node("b").table(tally);
-    const load = await ReadLoad.start(sim, [table], [cutOff]);
-    {
-      using _cut = sim.partition(["a"], ["b", "c"]);
-      await load.withoutWrites(() => run(cluster.node("b")));
-      await sim.run(1000);
-    }
-    await sim.run(3000);
-    await load.finish();
-  });
+  extendedScenario(
+    `a host that is cut off with a lease misses no ${command}`,
+    once,
+    async (sim) => {
+      const cluster = await ProgramCluster.start(sim, "abc", hostTally);
+      const cutOff = cluster.node("a").table(tally);
+      const table = cluster.node("b").table(tally);
+      const load = await ReadLoad.start(sim, [table], [cutOff]);
+      {
+        using _cut = sim.partition(["a"], ["b", "c"]);
+        await load.withoutWrites(() => run(cluster.node("b")));
+        await sim.run(1000);
+      }
+      await sim.run(3000);
+      await load.finish();
+    },
+  );
 }
 
 scenario("a host that is cut off with a lease misses no drop", once, async (sim) => {
@@ -133,29 +137,38 @@ scenario("a host that is cut off with a lease misses no drop", once, async (sim)
   assert.equal(await table.get("k", patient), undefined);
 });
 
-scenario("no copy answers an older layout during a deploy with migrate", once, async (sim) => {
-  const state = tallyParts.state.extend({ label: z.string() });
-  const newer = defineTable("tally", { ...tallyParts, stateVersion: 2, state });
-  const hostNewer = (node) => node.host(newer, { migrate: (it) => ({ ...it, label: "old" }) });
-  const cluster = await ProgramCluster.start(sim, "abc", hostTally);
-  const keys = [..."abc"].map((it) => cluster.keyOn("tally", it));
-  for (const key of keys) await cluster.node("a").table(tally).put(key, { group: "all", count: 1 });
-  for (const name of "abc") {
-    await cluster.deploy(name, hostNewer);
-    const table = cluster.node(name).table(newer);
-    const { items } = await table.index("byGroup", { group: "all" }).page(patient);
-    const found = [
-      ...items.map((it) => it.state),
-      ...await table.getMany(keys, patient),
-      ...await Promise.all(keys.map((it) => table.get(it, patient))),
-      ...await Array.fromAsync(table.list(), (it) => it.state),
-    ];
-    assert.deepEqual(found, Array(12).fill({ group: "all", count: 1, label: "old" }));
-  }
-});
+extendedScenario(
+  "no copy answers an older layout during a deploy with migrate",
+  once,
+  async (sim) => {
+    const state = tallyParts.state.extend({ label: z.string() });
+    const newer = defineTable("tally", { ...tallyParts, stateVersion: 2, state });
+    const hostNewer = (node) => node.host(newer, { migrate: (it) => ({ ...it, label: "old" }) });
+    const cluster = await ProgramCluster.start(sim, "abc", hostTally);
+    const keys = [..."abc"].map((it) => cluster.keyOn("tally", it));
+    for (const key of keys) {
+      await cluster.node("a").table(tally).put(key, {
+        group: "all",
+        count: 1,
+      });
+    }
+    for (const name of "abc") {
+      await cluster.deploy(name, hostNewer);
+      const table = cluster.node(name).table(newer);
+      const { items } = await table.index("byGroup", { group: "all" }).page(patient);
+      const found = [
+        ...items.map((it) => it.state),
+        ...await table.getMany(keys, patient),
+        ...await Promise.all(keys.map((it) => table.get(it, patient))),
+        ...await Array.fromAsync(table.list(), (it) => it.state),
+      ];
+      assert.deepEqual(found, Array(12).fill({ group: "all", count: 1, label: "old" }));
+    }
+  },
+);
 
 for (const durability of ["disk", "memory"] as const) {
-  scenario(
+  extendedScenario(
     `a backup that pauses or restarts shows nothing stale: ${durability}`,
     once,
     async (sim) => {
@@ -191,7 +204,7 @@ function holdRepairs(): Disposable {
   };
 }
 
-scenario("after an accepted loss, only the repaired copy is read", once, async (sim) => {
+extendedScenario("after an accepted loss, only the repaired copy is read", once, async (sim) => {
   const type = defineTable("tally", { ...tallyParts, shards: 1 });
   const cluster = await ProgramCluster.start(sim, "abcde", (it) => it.host(type), "abc");
   const table = (name: string) => cluster.node(name).table(type);

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineTable } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once } from "../sessions/fixture.ts";
 import { ProgramCluster } from "../sessions/program.ts";
 
@@ -103,7 +103,7 @@ scenario("a failover holds writes and queries for one lease", once, async (sim) 
   assert.ok(Math.max(...times) < 260, `${times} ms`);
 });
 
-scenario("a planned restart holds no write for a lease", once, async (sim) => {
+extendedScenario("a planned restart holds no write for a lease", once, async (sim) => {
   const cluster = await ProgramCluster.start(sim, "abc", hostUsers);
   const table = cluster.node("a").table(users);
   const restart = async () => {

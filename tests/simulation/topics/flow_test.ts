@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineService, defineTopic } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { any, blob, blobs, client, count, linkOf, noise, once, start, worker } from "./fixture.ts";
 
 const alarm = defineTopic("alarm", z.number());
@@ -201,7 +201,7 @@ for (const topicCount of [1, 40]) {
   );
 }
 
-scenario(
+extendedScenario(
   "an awaited loop over many topics and nodes stays within the budget",
   once,
   async (sim) => {
@@ -235,28 +235,32 @@ scenario("a fast node that takes no values does not make another lag", once, asy
   assert.deepEqual(seen, { values: 500, gaps: 0 });
 });
 
-scenario("a node that lags on one topic is still waited for on another", once, async (sim) => {
-  const rows = blobs("rows");
-  const hub = await start(sim, "hub");
-  await count(await start(sim, "fast"));
-  const slow = await start(sim, "slow");
-  await count(slow);
-  const seen = await count(slow, {}, [rows]);
-  sim.link("hub", "fast", linkOf(120, 1));
-  sim.link("hub", "slow", linkOf(20, 5));
-  const value = noise(40_000);
-  let isOver = false;
-  const keepBusy = async () => {
-    while (!isOver) await hub.publish(blob, any, value);
-  };
-  const busy = keepBusy();
-  await sim.run(1500);
-  for (let n = 0; n < 200; n++) await hub.publish(rows, any, value);
-  isOver = true;
-  await busy;
-  await sim.run(10_000);
-  assert.deepEqual(seen, { values: 200, gaps: 0 });
-});
+extendedScenario(
+  "a node that lags on one topic is still waited for on another",
+  once,
+  async (sim) => {
+    const rows = blobs("rows");
+    const hub = await start(sim, "hub");
+    await count(await start(sim, "fast"));
+    const slow = await start(sim, "slow");
+    await count(slow);
+    const seen = await count(slow, {}, [rows]);
+    sim.link("hub", "fast", linkOf(120, 1));
+    sim.link("hub", "slow", linkOf(20, 5));
+    const value = noise(40_000);
+    let isOver = false;
+    const keepBusy = async () => {
+      while (!isOver) await hub.publish(blob, any, value);
+    };
+    const busy = keepBusy();
+    await sim.run(1500);
+    for (let n = 0; n < 200; n++) await hub.publish(rows, any, value);
+    isOver = true;
+    await busy;
+    await sim.run(10_000);
+    assert.deepEqual(seen, { values: 200, gaps: 0 });
+  },
+);
 
 scenario("a quick handler on the publisher's node gets all of a loop", once, async (sim) => {
   const hub = await start(sim, "hub");

@@ -154,7 +154,7 @@ const faults = {
 
 const options = { runs: 1, stopNodes: false, transport: { authentication: "fiat" } } as const;
 
-for (const size of [3, isSample() ? 12 : 30]) {
+for (const size of [3, isSample() ? 5 : 30]) {
   scenario(
     `${size} healthy nodes lose no value, and report no gap`,
     { ...options, seeds: 1 },

@@ -5,7 +5,7 @@ import type { Node } from "../../../mod.ts";
 import { PreparedStore } from "../../../plugins/data/shards/transactions/prepared_store.ts";
 import { type SimNode, simulate, type Simulation } from "../../../simulation.ts";
 import { sampledPairs } from "../../harness/seeds.ts";
-import { scenario, withSeed } from "../harness.ts";
+import { extendedScenario, withSeed } from "../harness.ts";
 import { balances, once, start, transfer, transferByRaft, untilPlaced } from "./accounts.ts";
 import { untilFinished, untilWhole } from "./ledger.ts";
 
@@ -66,7 +66,7 @@ async function crashAtEveryStep(
 
 const deciders = [["a shard", transfer], ["Raft", transferByRaft]] as const;
 for (const [[decider, run], victim] of sampledPairs(deciders, victims)) {
-  scenario(`a transfer that ${decider} decides survives ${victim}`, once, async (sim) => {
+  extendedScenario(`a transfer that ${decider} decides survives ${victim}`, once, async (sim) => {
     const outcomes = await crashAtEveryStep(sim, run, victim);
     assert.equal(outcomes.size, victim === "the coordinator" ? 2 : 1);
   });

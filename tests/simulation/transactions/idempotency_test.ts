@@ -5,7 +5,7 @@ import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { defineSession, type Node, type TransactionOptions } from "../../../mod.ts";
 import { type SimNode, simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario, withSeed } from "../harness.ts";
+import { extendedScenario, scenario, withSeed } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import {
   coordinationState,
@@ -130,54 +130,58 @@ async function checkout(sim: Simulation, hasKeys: boolean): Promise<void> {
   assert.deepEqual(answers.sort(), [...ledger.committed].map((it) => it.split(":")[2]).sort());
 }
 
-scenario("250 customers who retry make 250 orders", once, (sim) => checkout(sim, true));
+extendedScenario("250 customers who retry make 250 orders", once, (sim) => checkout(sim, true));
 
 Deno.test("without keys, the same customers make too many orders", async () => {
   const run = simulate(withSeed(once, 1), (sim) => checkout(sim, false));
   await assert.rejects(run, /have made 2[5-9]\d orders/);
 });
 
-scenario("a repeat learns the outcome of an attempt that was cut short", once, async (sim) => {
-  const shop = await Shop.start(sim);
-  const { nodes, nodes: [w, a], ledger } = shop;
-  assert.deepEqual(await a.value.get(replicationLog).status(), [], "shards before their use");
-  await shop.order(w, 0);
-  await untilCopied(sim, a);
+extendedScenario(
+  "a repeat learns the outcome of an attempt that was cut short",
+  once,
+  async (sim) => {
+    const shop = await Shop.start(sim);
+    const { nodes, nodes: [w, a], ledger } = shop;
+    assert.deepEqual(await a.value.get(replicationLog).status(), [], "shards before their use");
+    await shop.order(w, 0);
+    await untilCopied(sim, a);
 
-  // The decision is stored, but its coordinator does not hear that.
-  const first = shop.order(w, 1);
-  await sim.until(() => ledger.prepared.size === 1);
-  sim.partitionOneWay(["a", "b", "c"], ["w"]);
-  const id = await shop.order(a, 1);
-  assert.deepEqual([ledger.total, shop.runs], [2, 2], "a repeat has overtaken the database");
-  await assert.rejects(first, { code: "transaction_unknown", remedy: /same idempotency key/ });
-  sim.heal();
-  assert.equal(await shop.order(w, 1, patient), id);
+    // The decision is stored, but its coordinator does not hear that.
+    const first = shop.order(w, 1);
+    await sim.until(() => ledger.prepared.size === 1);
+    sim.partitionOneWay(["a", "b", "c"], ["w"]);
+    const id = await shop.order(a, 1);
+    assert.deepEqual([ledger.total, shop.runs], [2, 2], "a repeat has overtaken the database");
+    await assert.rejects(first, { code: "transaction_unknown", remedy: /same idempotency key/ });
+    sim.heal();
+    assert.equal(await shop.order(w, 1, patient), id);
 
-  // The coordinator crashes before its decision.
-  ledger.ignores = ["prepare"];
-  void shop.order(w, 2);
-  await sim.run(500);
-  ledger.ignores = [];
-  await assert.rejects(shop.order(a, 2, { timeout: "1s" }), { code: "transaction_unknown" });
-  const repeat = shop.order(a, 2, patient);
-  w.crash();
-  await repeat;
-  await w.start();
-  assert.deepEqual([ledger.total, shop.runs], [3, 4]);
+    // The coordinator crashes before its decision.
+    ledger.ignores = ["prepare"];
+    void shop.order(w, 2);
+    await sim.run(500);
+    ledger.ignores = [];
+    await assert.rejects(shop.order(a, 2, { timeout: "1s" }), { code: "transaction_unknown" });
+    const repeat = shop.order(a, 2, patient);
+    w.crash();
+    await repeat;
+    await w.start();
+    assert.deepEqual([ledger.total, shop.runs], [3, 4]);
 
-  // All nodes crash after the decision.
-  ledger.ignores = ["commit"];
-  void shop.order(w, 3);
-  await sim.run(500);
-  await assert.rejects(shop.order(a, 3, { timeout: "1s" }), { code: "transaction_incomplete" });
-  for (const node of nodes) node.crash();
-  ledger.ignores = [];
-  for (const node of nodes) await node.start();
-  await shop.order(w, 3, patient);
-  assert.equal(await shop.order(w, 1, patient), id);
-  assert.deepEqual([ledger.total, shop.runs], [4, 5]);
-});
+    // All nodes crash after the decision.
+    ledger.ignores = ["commit"];
+    void shop.order(w, 3);
+    await sim.run(500);
+    await assert.rejects(shop.order(a, 3, { timeout: "1s" }), { code: "transaction_incomplete" });
+    for (const node of nodes) node.crash();
+    ledger.ignores = [];
+    for (const node of nodes) await node.start();
+    await shop.order(w, 3, patient);
+    assert.equal(await shop.order(w, 1, patient), id);
+    assert.deepEqual([ledger.total, shop.runs], [4, 5]);
+  },
+);
 
 scenario("keys outlast a restore of the coordination store", once, async (sim) => {
   const shop = await Shop.start(sim);

@@ -7,7 +7,7 @@ import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { CallError, defineSession, type Node, type TransactionOptions } from "../../../mod.ts";
 import { controlMethod } from "../../../plugins/data/shards/transactions/wire.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { holdControl, once, patient } from "./accounts.ts";
 import { injectFaults, pending, startCluster, underLoad, untilFinished } from "./ledger.ts";
@@ -137,7 +137,7 @@ scenario("an unconfirmed decision does not roll back the other shards", once, as
 });
 
 // https://github.com/pingcap/tidb/issues/21355
-scenario("a deciding shard that shuts down reports no false abort", once, async (sim) => {
+extendedScenario("a deciding shard that shuts down reports no false abort", once, async (sim) => {
   const { w, keys, ownerOf, assertEverywhere } = await start(sim);
   for (const id of range(5)) {
     const owner = ownerOf(keys[0]);
@@ -232,7 +232,7 @@ for (const failsOver of [false, true]) {
 }
 
 // https://github.com/cockroachdb/cockroach/issues/2062
-scenario("a decision is kept while one shard has not applied it", once, async (sim) => {
+extendedScenario("a decision is kept while one shard has not applied it", once, async (sim) => {
   const { w, hosts, keys } = await start(sim);
   const remote = defineSession("remote", parts);
   const only = await hostAlone(sim, remote);
@@ -274,121 +274,141 @@ scenario("a reader sees a commit on every shard once it has seen it on one", onc
 
 // https://github.com/dotnet/orleans/issues/8589
 for (const [verb, ids] of [["decide", [2]], ["commit", [1, 2]]] as const) {
-  scenario(`all nodes restart before the ${verb}, and the keys are usable`, once, async (sim) => {
-    const { nodes, w, keys, assertEverywhere } = await start(sim);
-    let isReached = false;
-    holdControl(w, (it) => isReached ||= it === verb);
-    pushAll(w, keys, 1).catch(() => {});
-    await sim.until(() => isReached);
-    for (const node of nodes) node.crash();
-    await Promise.all(nodes.map((it) => it.start()));
-    await pushAll(w, keys.toReversed(), 2);
-    await assertEverywhere(ids);
-  });
+  extendedScenario(
+    `all nodes restart before the ${verb}, and the keys are usable`,
+    once,
+    async (sim) => {
+      const { nodes, w, keys, assertEverywhere } = await start(sim);
+      let isReached = false;
+      holdControl(w, (it) => isReached ||= it === verb);
+      pushAll(w, keys, 1).catch(() => {});
+      await sim.until(() => isReached);
+      for (const node of nodes) node.crash();
+      await Promise.all(nodes.map((it) => it.start()));
+      await pushAll(w, keys.toReversed(), 2);
+      await assertEverywhere(ids);
+    },
+  );
 }
 
 // https://github.com/dotnet/orleans/issues/10167
-scenario("transactions over several shards stay atomic through faults", often, async (sim) => {
-  const { nodes, w, keys } = await start(sim);
-  const runs: { id: number; own: Address[]; outcome?: string }[] = [];
-  const run = async (node: SimNode<Node>) => {
-    const id = runs.length + 1;
-    const first = sim.random.below(4);
-    const indexes = range(3 + sim.random.below(2)).map((it) => (first + it) % 4);
-    const own = indexes.map((at): Address => [keys[at][0], `${keys[at][1]}/${id % 7}`]);
-    const entry: (typeof runs)[number] = { id, own };
-    runs.push(entry);
-    entry.outcome = await pushAll(node, own, id, { timeout: "3s" })
-      .then(() => "committed", ({ code }) => code);
-  };
-  await underLoad(sim, nodes, run, () => injectFaults(sim, nodes, 5));
-  await assertHeals(sim, nodes);
-  const all = [...new Map(runs.flatMap((it) => it.own).map((it) => [it[1], it])).values()];
-  const found = (await lists(w, all)).flat();
-  for (const { id, own, outcome = "transaction_unknown" } of runs) {
-    const count = found.filter((it) => it === id).length;
-    const allowed = { committed: [own.length], transaction_unknown: [0, own.length] }[outcome];
-    assert.ok((allowed ?? [0]).includes(count), `${id} is ${outcome}, and in ${count} keys`);
-  }
-  assert.ok(runs.some((it) => it.outcome === "committed"));
-});
+extendedScenario(
+  "transactions over several shards stay atomic through faults",
+  often,
+  async (sim) => {
+    const { nodes, w, keys } = await start(sim);
+    const runs: { id: number; own: Address[]; outcome?: string }[] = [];
+    const run = async (node: SimNode<Node>) => {
+      const id = runs.length + 1;
+      const first = sim.random.below(4);
+      const indexes = range(3 + sim.random.below(2)).map((it) => (first + it) % 4);
+      const own = indexes.map((at): Address => [keys[at][0], `${keys[at][1]}/${id % 7}`]);
+      const entry: (typeof runs)[number] = { id, own };
+      runs.push(entry);
+      entry.outcome = await pushAll(node, own, id, { timeout: "3s" })
+        .then(() => "committed", ({ code }) => code);
+    };
+    await underLoad(sim, nodes, run, () => injectFaults(sim, nodes, 5));
+    await assertHeals(sim, nodes);
+    const all = [...new Map(runs.flatMap((it) => it.own).map((it) => [it[1], it])).values()];
+    const found = (await lists(w, all)).flat();
+    for (const { id, own, outcome = "transaction_unknown" } of runs) {
+      const count = found.filter((it) => it === id).length;
+      const allowed = { committed: [own.length], transaction_unknown: [0, own.length] }[outcome];
+      assert.ok((allowed ?? [0]).includes(count), `${id} is ${outcome}, and in ${count} keys`);
+    }
+    assert.ok(runs.some((it) => it.outcome === "committed"));
+  },
+);
 
 // https://github.com/confluentinc/librdkafka/issues/4953
-scenario("one shard's failover repeats no pipelined call to any shard", often, async (sim) => {
-  const { w, hosts, keys, ownerOf, assertEverywhere } = await start(sim);
-  for (const { name } of hosts) sim.link("w", name, { delay: { kind: "constant", ms: 10 } });
-  const ids = range(120).map((it) => it % 5 === 0 ? -it : it);
-  const outcomes = Promise.all(
-    keys.map(([type, key]) =>
-      Promise.all(
-        ids.map((id) =>
-          w.value.session(type, key).push(id, patient).catch(({ message }) =>
-            message.split(": ").pop()
-          )
-        ),
-      )
-    ),
-  );
-  await sim.run(10 + sim.random.below(60));
-  const owner = ownerOf(sim.random.pick(keys));
-  owner.crash({ connections: sim.random.pick(["reset", "silent"]) });
-  let length = 0;
-  const expected = ids.map((id) => id < 0 ? `refused after ${length}` : ++length);
-  assert.deepEqual(await outcomes, keys.map(() => expected));
-  await owner.start();
-  await assertEverywhere(ids.filter((it) => it > 0));
-});
+extendedScenario(
+  "one shard's failover repeats no pipelined call to any shard",
+  often,
+  async (sim) => {
+    const { w, hosts, keys, ownerOf, assertEverywhere } = await start(sim);
+    for (const { name } of hosts) sim.link("w", name, { delay: { kind: "constant", ms: 10 } });
+    const ids = range(120).map((it) => it % 5 === 0 ? -it : it);
+    const outcomes = Promise.all(
+      keys.map(([type, key]) =>
+        Promise.all(
+          ids.map((id) =>
+            w.value.session(type, key).push(id, patient).catch(({ message }) =>
+              message.split(": ").pop()
+            )
+          ),
+        )
+      ),
+    );
+    await sim.run(10 + sim.random.below(60));
+    const owner = ownerOf(sim.random.pick(keys));
+    owner.crash({ connections: sim.random.pick(["reset", "silent"]) });
+    let length = 0;
+    const expected = ids.map((id) => id < 0 ? `refused after ${length}` : ++length);
+    assert.deepEqual(await outcomes, keys.map(() => expected));
+    await owner.start();
+    await assertEverywhere(ids.filter((it) => it > 0));
+  },
+);
 
 // https://github.com/apache/kafka/pull/3743
-scenario("calls behind one that has failed for good keep their order", often, async (sim) => {
-  const { w, hosts, keys, keys: [address] } = await start(sim);
-  for (const { name } of hosts) sim.link("w", name, { delay: { kind: "constant", ms: 10 } });
-  // A prepared transaction holds the key, so that the calls with a short timeout fail.
-  before(w, "commit", () => sim.run(300), address[1]);
-  await pushAll(w, keys.toReversed(), 0);
-  const isHasty = (id: number) => id % 4 === 1;
-  const results = await Promise.allSettled(
-    range(60).map((id) => {
-      const timeout = isHasty(id) ? 20 + sim.random.below(800) : 60_000;
-      return w.value.session(...address).push(id, { timeout });
-    }),
-  );
-  const [ids] = await lists(w, [address]);
-  assert.deepEqual(ids, [...new Set(ids)].sort((a, b) => a - b));
-  for (const [at, result] of results.entries()) {
-    if (result.status === "fulfilled") assert.equal(ids[result.value - 1], at + 1);
-    else assert.ok(isHasty(at + 1) && (result.reason.mayHaveRun || !ids.includes(at + 1)));
-  }
-  assert.ok(results.some((it) => it.status === "rejected"));
-});
+extendedScenario(
+  "calls behind one that has failed for good keep their order",
+  often,
+  async (sim) => {
+    const { w, hosts, keys, keys: [address] } = await start(sim);
+    for (const { name } of hosts) sim.link("w", name, { delay: { kind: "constant", ms: 10 } });
+    // A prepared transaction holds the key, so that the calls with a short timeout fail.
+    before(w, "commit", () => sim.run(300), address[1]);
+    await pushAll(w, keys.toReversed(), 0);
+    const isHasty = (id: number) => id % 4 === 1;
+    const results = await Promise.allSettled(
+      range(60).map((id) => {
+        const timeout = isHasty(id) ? 20 + sim.random.below(800) : 60_000;
+        return w.value.session(...address).push(id, { timeout });
+      }),
+    );
+    const [ids] = await lists(w, [address]);
+    assert.deepEqual(ids, [...new Set(ids)].sort((a, b) => a - b));
+    for (const [at, result] of results.entries()) {
+      if (result.status === "fulfilled") assert.equal(ids[result.value - 1], at + 1);
+      else assert.ok(isHasty(at + 1) && (result.reason.mayHaveRun || !ids.includes(at + 1)));
+    }
+    assert.ok(results.some((it) => it.status === "rejected"));
+  },
+);
 
 // https://github.com/redis/redis/issues/4407
-scenario("a former primary applies no difference to a state that diverged", once, async (sim) => {
-  const { nodes, w, hosts, keys: [, address], ownerOf } = await start(sim);
-  const push = ({ value }: SimNode<Node>, id: number) =>
-    value.session(...address).push(id, patient);
-  await push(w, 1);
-  const old = ownerOf(address);
-  sim.partition([old.name], nodes.filter((it) => it !== old).map((it) => it.name));
-  for (const id of range(3)) push(old, 100 + id).catch(() => {});
-  await sim.run(100);
-  old.crash({ loseUnsynced: false });
-  for (const id of range(10).slice(1)) await push(w, id);
-  sim.heal();
-  await old.start();
-  await assertHeals(sim, nodes);
-  await push(w, 11);
-  // Each host is read as the primary, or leaves the shard to another one.
-  const readers = new Set<SimNode<Node>>();
-  for (const host of [...hosts, ...hosts]) {
-    host.crash();
-    assert.deepEqual(await lists(w, [address]), [range(11)]);
-    readers.add(ownerOf(address));
-    await host.start().then(() => assertHeals(sim, nodes));
-  }
-  assert.ok(readers.has(old));
-  assert.ok(!sim.logs.some((it) => /lacks the state/.test(JSON.stringify(it))));
-});
+extendedScenario(
+  "a former primary applies no difference to a state that diverged",
+  once,
+  async (sim) => {
+    const { nodes, w, hosts, keys: [, address], ownerOf } = await start(sim);
+    const push = ({ value }: SimNode<Node>, id: number) =>
+      value.session(...address).push(id, patient);
+    await push(w, 1);
+    const old = ownerOf(address);
+    sim.partition([old.name], nodes.filter((it) => it !== old).map((it) => it.name));
+    for (const id of range(3)) push(old, 100 + id).catch(() => {});
+    await sim.run(100);
+    old.crash({ loseUnsynced: false });
+    for (const id of range(10).slice(1)) await push(w, id);
+    sim.heal();
+    await old.start();
+    await assertHeals(sim, nodes);
+    await push(w, 11);
+    // Each host is read as the primary, or leaves the shard to another one.
+    const readers = new Set<SimNode<Node>>();
+    for (const host of [...hosts, ...hosts]) {
+      host.crash();
+      assert.deepEqual(await lists(w, [address]), [range(11)]);
+      readers.add(ownerOf(address));
+      await host.start().then(() => assertHeals(sim, nodes));
+    }
+    assert.ok(readers.has(old));
+    assert.ok(!sim.logs.some((it) => /lacks the state/.test(JSON.stringify(it))));
+  },
+);
 
 // Further faults of the same kinds.
 
@@ -432,7 +452,7 @@ for (const verb of ["prepare", "commit"]) {
   });
 }
 
-scenario("no doubt while the coordinator leads the deciding shard", once, async (sim) => {
+extendedScenario("no doubt while the coordinator leads the deciding shard", once, async (sim) => {
   const { w, keys, ownerOf } = await start(sim);
   const owner = ownerOf(keys[0]);
   const other = keys.find((it) => ownerOf(it) !== owner)!;

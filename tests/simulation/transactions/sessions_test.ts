@@ -10,7 +10,7 @@ import {
   withControlMethod,
 } from "../../../plugins/data/shards/transactions/wire.ts";
 import { type SimNode, simulatedNode } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import {
   account,
@@ -70,7 +70,7 @@ scenario("plain calls wait for a transaction, unless it waits for them", once, a
   assert.deepEqual(await outside, [[7], [7]]);
 });
 
-scenario("a deadlock is broken in favour of the older transaction", once, async (sim) => {
+extendedScenario("a deadlock is broken in favour of the older transaction", once, async (sim) => {
   const { nodes: [w, a], keys, keys: [x, y] } = await start(sim);
   const run = ({ value }: SimNode<Node>, first: string, second: string) =>
     value.transaction(async (tx) => {
@@ -158,19 +158,23 @@ scenario("a failover before the prepare has the body run again", once, async (si
   assert.deepEqual([attempts, await balances(w, keys)], [2, [-1, 1]]);
 });
 
-scenario("a call that is retried after a lost link takes effect once", once, async (sim) => {
-  const { nodes: [w], keys: [x], ownerOf } = await start(sim);
-  for (let step = 0; step < 12; step++) {
-    const total = await w.value.transaction(async (tx) => {
-      await tx.session(account, x).add(1);
-      const second = tx.session(account, x).add(1);
-      if (tx.attempt === 1) await sim.run(step / 5).then(() => sim.reset("w", ownerOf(x).name));
-      return await second;
-    }, patient);
-    assert.equal(total, 2 * (step + 1));
-    await sim.run(3000);
-  }
-});
+extendedScenario(
+  "a call that is retried after a lost link takes effect once",
+  once,
+  async (sim) => {
+    const { nodes: [w], keys: [x], ownerOf } = await start(sim);
+    for (let step = 0; step < 12; step++) {
+      const total = await w.value.transaction(async (tx) => {
+        await tx.session(account, x).add(1);
+        const second = tx.session(account, x).add(1);
+        if (tx.attempt === 1) await sim.run(step / 5).then(() => sim.reset("w", ownerOf(x).name));
+        return await second;
+      }, patient);
+      assert.equal(total, 2 * (step + 1));
+      await sim.run(3000);
+    }
+  },
+);
 
 scenario(
   "a planned move waits for no transaction, and a reload keeps them working",

@@ -6,7 +6,7 @@ import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import type { Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import {
   account,
   accountHandlers,
@@ -77,7 +77,7 @@ scenario("one shard takes one entry, two take four, and Raft takes none", once, 
   assert.equal(recoveries(nodes), 0);
 });
 
-scenario("transactions go on without a Raft quorum", once, async (sim) => {
+extendedScenario("transactions go on without a Raft quorum", once, async (sim) => {
   const { nodes: [w, ...voters], keys: [x, y] } = await start(sim);
   await hostWallets(sim);
   const run = () =>
@@ -90,7 +90,7 @@ scenario("transactions go on without a Raft quorum", once, async (sim) => {
   assert.deepEqual([await run(), await run()], [[-2, 2], [-3, 3]]);
 });
 
-scenario("a decision whose answer is lost takes effect once", once, async (sim) => {
+extendedScenario("a decision whose answer is lost takes effect once", once, async (sim) => {
   const { nodes: [w], keys, keys: [x], ownerOf } = await start(sim);
   let fail = () => {};
   holdControl(w, (verb) => (verb === "decide" && fail(), false));
@@ -221,7 +221,7 @@ scenario("a coordinator that stops leaves nothing to recover", once, async (sim)
   assert.deepEqual(await balances(hosts[0], keys), [-1, 1]);
 });
 
-scenario("a full disk fails a commit with a certain outcome", once, async (sim) => {
+extendedScenario("a full disk fails a commit with a certain outcome", once, async (sim) => {
   const { nodes: [w], keys: [x] } = await start(sim);
   // With more hosts, the shard would move away from the disk that is full first.
   const only = await hostWallets(sim);
@@ -239,7 +239,7 @@ scenario("a full disk fails a commit with a certain outcome", once, async (sim) 
   assert.equal(await w.value.session(wallet, x).add(0, patient), 0);
 });
 
-scenario("work is in doubt if its deciding shard has lost its data", once, async (sim) => {
+extendedScenario("work is in doubt if its deciding shard has lost its data", once, async (sim) => {
   const { nodes: [w, a], keys: [x] } = await start(sim);
   const only = await hostWallets(sim);
   holdControl(w, (verb) => verb === "commit");

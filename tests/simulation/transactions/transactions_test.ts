@@ -4,7 +4,7 @@ import { coordination } from "../../../core/contracts/coordination.ts";
 import { type Takeover, tookOver } from "../../../core/contracts/failover.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario, withSeed } from "../harness.ts";
+import { extendedScenario, scenario, withSeed } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import {
   Bank,
@@ -57,7 +57,7 @@ async function crashAtEveryStep(
 }
 
 for (const victim of ["coordinator", "leader", "both"] as const) {
-  scenario(`a transfer is atomic if ${victim} crashes at any step`, once, async (sim) => {
+  extendedScenario(`a transfer is atomic if ${victim} crashes at any step`, once, async (sim) => {
     const expected = [
       "0 prepared, 0 committed",
       "0 prepared, 2 committed",
@@ -75,7 +75,7 @@ for (const victim of ["coordinator", "leader", "both"] as const) {
   });
 }
 
-scenario("a crash leaves no revertible participant in doubt", once, async (sim) => {
+extendedScenario("a crash leaves no revertible participant in doubt", once, async (sim) => {
   const bank = await Bank.start(sim);
   for (const it of bank.ledgers) it.isRevertible = true;
   await crashAtEveryStep(sim, bank, "coordinator");
@@ -93,7 +93,7 @@ Deno.test("the crash test catches a store that forgets a decision", async () => 
   await assert.rejects(run, /the sum has changed/);
 });
 
-scenario(
+extendedScenario(
   "the sum holds under crashes, pauses and partitions",
   { seeds: 2, runs: 1 },
   async (sim) => {
@@ -111,7 +111,7 @@ scenario(
   },
 );
 
-scenario("the sum holds while wall clocks jump", { seeds: 2, runs: 1 }, async (sim) => {
+extendedScenario("the sum holds while wall clocks jump", { seeds: 2, runs: 1 }, async (sim) => {
   const bank = await Bank.start(sim);
   bank.ledgers[0].isRevertible = true;
   const transfer = (node: Bank["nodes"][number]) => {
@@ -127,7 +127,7 @@ scenario("the sum holds while wall clocks jump", { seeds: 2, runs: 1 }, async (s
   assert.ok(committed > 0 && total >= committed && total <= committed + unknown);
 });
 
-scenario("recovery asks again after requests that got no response", once, async (sim) => {
+extendedScenario("recovery asks again after requests that got no response", once, async (sim) => {
   const bank = await Bank.start(sim);
   const { nodes, ledgers: [, right] } = bank;
   const reasons = () => nodes[1].value.health().reasons.join();

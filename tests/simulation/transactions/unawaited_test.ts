@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
 import { z } from "zod";
 import { defineQueue, defineWorkflow } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { account, balances, once, start } from "./accounts.ts";
 
 const mail = defineQueue("mail", { version: 1, input: z.int() });
@@ -25,7 +25,7 @@ function participant(name: string, { begin = (_) => {}, prepare = () => {}, comm
   };
 }
 
-scenario("an unawaited chain of calls commits whole or not at all", once, async (sim) => {
+extendedScenario("an unawaited chain of calls commits whole or not at all", once, async (sim) => {
   const { nodes: [w, { value: node }], keys, keys: [x, y] } = await start(sim);
   let step;
   let runs = 0;

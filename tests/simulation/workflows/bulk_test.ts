@@ -2,7 +2,7 @@
 import { shardOfKey } from "@mycnet/protocols/replication";
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { flow as poisoned, World } from "../poison/world.ts";
 import { Cluster, flow, once, sleep, test, workflowOf } from "./fixture.ts";
 
@@ -116,7 +116,7 @@ test("retrying a backlog of slow runs does not hold up a new run", async (it) =>
   assert.equal(await retried, ids.length - 1);
 });
 
-scenario("retryMany goes on through a failover", { ...once, seeds: 3 }, async (sim) => {
+extendedScenario("retryMany goes on through a failover", { ...once, seeds: 3 }, async (sim) => {
   const ran = [];
   const cluster = await Cluster.start(sim, "abc", (node) => node.host(flow, failing(ran)));
   await startMany(cluster.node, 1500);

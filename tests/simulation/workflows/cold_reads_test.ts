@@ -1,7 +1,7 @@
 // Runs that are on disk only are read without blocking the event loop.
 import assert from "node:assert/strict";
 import { makeCold, watchReads } from "../cold_reads.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Cluster, once, workflowOf } from "./fixture.ts";
 
 const flow = workflowOf({ shards: 1, keep: "1h" });
@@ -28,7 +28,7 @@ async function coldRuns(sim, wait: "sleep" | "signal") {
   return { cluster, runOf, woken, counts };
 }
 
-scenario("runs are read in the background to wake, and to expire", once, async (sim) => {
+extendedScenario("runs are read in the background to wake, and to expire", once, async (sim) => {
   const { cluster, woken, counts } = await coldRuns(sim, "sleep");
   {
     using reads = watchReads(sim, 5);

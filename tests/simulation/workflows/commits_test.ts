@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { logged } from "../queues/fixture.ts";
 import { Cluster, flow, once, test, workflowOf } from "./fixture.ts";
 
@@ -62,7 +62,7 @@ for (const [name, send] of Object.entries(ways)) {
     assert.deepEqual(await result, ["first", 1, 2]);
   });
 
-  scenario(`each signal of a ${name} arrives once and in order, through crashes`, {
+  extendedScenario(`each signal of a ${name} arrives once and in order, through crashes`, {
     ...once,
     seeds: 2,
   }, async (sim) => {

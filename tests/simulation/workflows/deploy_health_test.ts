@@ -1,6 +1,6 @@
 // Stored work that cannot go on stops a deploy only if the node's own code is the cause.
 import assert from "node:assert/strict";
-import { scenario } from "../harness.ts";
+import { extendedScenario } from "../harness.ts";
 import { Cluster, flow, once, queueOf, test, workflowOf } from "./fixture.ts";
 
 const second = workflowOf({ version: 2 });
@@ -55,7 +55,7 @@ test("the jobs of a newer version stop no rollback", async (it) => {
   assert.equal(verdict(it, "mycnet.queues"), "goes on");
 });
 
-scenario("runs that were blocked earlier excuse no broken deploy", once, async (sim) => {
+extendedScenario("runs that were blocked earlier excuse no broken deploy", once, async (sim) => {
   const legacy = workflowOf({}, "legacy");
   const restarted = [];
   let isDeployed = false;

@@ -1,7 +1,7 @@
 // Changes of code while a run is in flight.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { scenario } from "../harness.ts";
+import { extendedScenario } from "../harness.ts";
 import { Cluster, flow, once, queueOf, sleep, test, workflowOf } from "./fixture.ts";
 
 /** Compiles a body from statements, so that its names are literals of its source. */
@@ -294,7 +294,7 @@ test("a run waits for its version, which can be hosted beside the next", async (
   assert.throws(() => t.node.host(flow, returning(1)), { code: "duplicate_handler" });
 });
 
-scenario(
+extendedScenario(
   "shards move to the only host of a new version, and wait for running steps",
   once,
   async (sim) => {

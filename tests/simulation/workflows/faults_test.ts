@@ -7,7 +7,7 @@ import { idempotencyKeyOf } from "../../../plugins/data/workflows/state/values.t
 import { simulate } from "../../../simulation.ts";
 import { sampled } from "../../harness/seeds.ts";
 import { DamagedDisk, damages } from "../damaged_disk.ts";
-import { scenario, withSeed } from "../harness.ts";
+import { extendedScenario, scenario, withSeed } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { Cluster, once } from "./fixture.ts";
 import { endings, Shop } from "./shop.ts";
@@ -157,7 +157,7 @@ async function underFaults(sim) {
 
 scenario("every run ends once, as if undisturbed", { ...options, seeds: 13 }, underFaults);
 
-scenario("a host crashes at every point of a run", options, async (sim) => {
+extendedScenario("a host crashes at every point of a run", options, async (sim) => {
   const world = new World(sim);
   using _stack = world.stack;
   await world.start();

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario } from "../harness.ts";
 import { Cluster, once, queueOf, sleep, test, workflowOf } from "./fixture.ts";
 
 const slow = ({ signal }) => sleep(60_000, signal);
@@ -64,21 +64,29 @@ test("crashes use up attempts", async (t) => {
   await t.until("failed");
 });
 
-scenario("a slow step holds up the runs of neither version in a deploy", once, async (sim) => {
-  const [v1, v2] = [1, 2].map((version) => workflowOf({ version, shards: 2 }));
-  const body = (ms, run) => run.step("ask", () => sleep(ms), { attempts: 2 });
-  const { hosts: [, { value: node }] } = await Cluster.start(sim, "ab", (it) => it.host(v1, body));
-  const executeAll = (definition, name, ms) =>
-    Promise.all([..."abcdefgh"].map((id) => node.workflow(definition, name + id).execute(ms)));
-  const slowRuns = executeAll(v1, "slow", 240_000);
-  await sim.run(5000);
-  node.host(v2, body);
-  const deployedMs = sim.now;
-  const newRuns = executeAll(v2, "new", 0);
-  await sim.run(1500);
-  await executeAll(v1, "old", 0);
-  assert.ok(sim.now - deployedMs < 3000, `old runs took ${sim.now - deployedMs} ms`);
-  await newRuns;
-  assert.ok(sim.now - deployedMs < 15_000, `new runs took ${sim.now - deployedMs} ms`);
-  await slowRuns;
-});
+extendedScenario(
+  "a slow step holds up the runs of neither version in a deploy",
+  once,
+  async (sim) => {
+    const [v1, v2] = [1, 2].map((version) => workflowOf({ version, shards: 2 }));
+    const body = (ms, run) => run.step("ask", () => sleep(ms), { attempts: 2 });
+    const { hosts: [, { value: node }] } = await Cluster.start(
+      sim,
+      "ab",
+      (it) => it.host(v1, body),
+    );
+    const executeAll = (definition, name, ms) =>
+      Promise.all([..."abcdefgh"].map((id) => node.workflow(definition, name + id).execute(ms)));
+    const slowRuns = executeAll(v1, "slow", 240_000);
+    await sim.run(5000);
+    node.host(v2, body);
+    const deployedMs = sim.now;
+    const newRuns = executeAll(v2, "new", 0);
+    await sim.run(1500);
+    await executeAll(v1, "old", 0);
+    assert.ok(sim.now - deployedMs < 3000, `old runs took ${sim.now - deployedMs} ms`);
+    await newRuns;
+    assert.ok(sim.now - deployedMs < 15_000, `new runs took ${sim.now - deployedMs} ms`);
+    await slowRuns;
+  },
+);

@@ -6,7 +6,7 @@ import { queuesType } from "../../../plugins/data/queues/requests/wire.ts";
 import { shardOfKey } from "@mycnet/protocols/replication";
 import { requests } from "../../../plugins/data/queues/host/requests.ts";
 import { defaultShards } from "../../../plugins/data/workflows/state/shard_keys.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario } from "../harness.ts";
 import { Cluster, flow, once, queueOf, sleep, test } from "./fixture.ts";
 
 const jobs = queueOf({ keep: { count: 0 } });
@@ -44,7 +44,7 @@ const races = [
   ["sleep", { job: 8000, other: 9000, sleep: 5000 }],
 ] as const;
 for (const [winner, times] of races) {
-  scenario(
+  extendedScenario(
     `after an outage of its host, the ${winner} wins a race by its time`,
     once,
     async (sim) => {

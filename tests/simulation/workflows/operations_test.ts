@@ -1,7 +1,7 @@
 // Workflows with backups and access control.
 import assert from "node:assert/strict";
 import { backups } from "../../../plugin.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { Cluster, flow, once, workflowOf } from "./fixture.ts";
 import { Shop } from "./shop.ts";
@@ -11,7 +11,7 @@ const denied = { code: "permission_denied" };
 
 for (const paused of [false, true]) {
   const name = `runs in flight end in another cluster after a ${paused ? "paused " : ""}restore`;
-  scenario(name, { ...once, stopNodes: false }, async (sim) => {
+  extendedScenario(name, { ...once, stopNodes: false }, async (sim) => {
     const shop = new Shop(sim);
     const old = await Cluster.start(sim, "abc", (node) => shop.host(node));
     for (let at = 0; at < 30; at++) {

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { sampled } from "../../harness/seeds.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Cluster, flow, logged, once, sleep, workflowOf } from "./fixture.ts";
 
 const longMs = 45_000;
@@ -73,7 +73,7 @@ const changes = {
 
 // deploys_test.ts replays the changes of a body one by one, also those that CI leaves out here.
 for (const [name, after] of sampled(Object.entries(changes))) {
-  scenario(
+  extendedScenario(
     `${name} blocks no run in a rolling deploy`,
     { ...once, stopNodes: false },
     async (sim) => {

@@ -7,7 +7,7 @@ import { defineSession } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
 import { workflowType } from "../../../plugins/data/workflows/requests/wire.ts";
 import { EngineClient } from "../../../plugins/data/shards/requests/engine_client.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Cluster, flow, once, queueOf, test, workflowOf } from "./fixture.ts";
 
 const patient = { timeout: "60s" };
@@ -74,30 +74,34 @@ for (const shards of [1, 5, 32]) {
   });
 }
 
-scenario("handlers' signals arrive once through crashes", { ...once, seeds: 4 }, async (sim) => {
-  const definition = workflowOf({ shards: sim.random.pick([1, 7]) });
-  const cluster = await Cluster.start(sim, "abc", (node) => {
-    hostSender(node);
-    node.host(definition, async (_, run) => {
-      let sum = 0;
-      for (let next = 1; next > 0; sum += next) next = await run.signal("count");
-      return sum;
+extendedScenario(
+  "handlers' signals arrive once through crashes",
+  { ...once, seeds: 4 },
+  async (sim) => {
+    const definition = workflowOf({ shards: sim.random.pick([1, 7]) });
+    const cluster = await Cluster.start(sim, "abc", (node) => {
+      hostSender(node);
+      node.host(definition, async (_, run) => {
+        let sum = 0;
+        for (let next = 1; next > 0; sum += next) next = await run.signal("count");
+        return sum;
+      });
     });
-  });
-  const caller = (await cluster.add("caller")).value;
-  await Promise.all(ids.map((id) => caller.workflow(flow, id).start(null)));
-  for (const host of cluster.hosts) {
-    await caller.session(sender, "s").send(ids, patient);
-    await sim.run(sim.random.float() * 10);
-    host.crash({ loseUnsynced: true });
-    await host.start();
-    await sim.run(15_000);
-  }
-  for (const id of ids) {
-    await caller.workflow(flow, id).signal("count", 0);
-    assert.equal(await caller.workflow(flow, id).result(patient), 3);
-  }
-});
+    const caller = (await cluster.add("caller")).value;
+    await Promise.all(ids.map((id) => caller.workflow(flow, id).start(null)));
+    for (const host of cluster.hosts) {
+      await caller.session(sender, "s").send(ids, patient);
+      await sim.run(sim.random.float() * 10);
+      host.crash({ loseUnsynced: true });
+      await host.start();
+      await sim.run(15_000);
+    }
+    for (const id of ids) {
+      await caller.workflow(flow, id).signal("count", 0);
+      assert.equal(await caller.workflow(flow, id).result(patient), 3);
+    }
+  },
+);
 
 test("shards must be in range, and the same in all versions on a node", async (it) => {
   for (const shards of [0, 1.5, 257]) {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { backups } from "../../../plugin.ts";
 import { workflowType } from "../../../plugins/data/workflows/requests/wire.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario } from "../harness.ts";
 import { Cluster, once, sleep, test, workflowOf } from "./fixture.ts";
 
 const shown = workflowOf({ status: z.string(), events: z.any(), keep: "1m" }, "shown");
@@ -125,7 +125,7 @@ for (const [text, mistake] of Object.entries(mistakes)) {
   });
 }
 
-scenario(
+extendedScenario(
   "a subscriber misses nothing while hosts crash and stop",
   { ...once, seeds: 3 },
   async (sim) => {
