@@ -1,7 +1,7 @@
 // What release 10 holds back until it is finalized takes effect when the current code starts.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineTable, type Node } from "../../mod.ts";
+import { defineService, defineTable, type Node } from "../../mod.ts";
 import { coordination } from "../../plugin.ts";
 import { encodeFormat, formatRecord } from "../../plugins/shared/node/cluster_format.ts";
 import { simulate, simulatedNode, type Simulation } from "../../simulation.ts";
@@ -134,3 +134,26 @@ upgradeTest(
     assert.equal(await count(), 0);
   },
 );
+
+upgradeTest("a newer caller repeats a key at the old server that has it", async (sim, oldNode) => {
+  const methods = { pay: { input: z.void(), output: z.string() } };
+  const till = defineService("till", { version: 1, methods });
+  const plugins = { static: { seeds: ["a:7000"] }, raft: true };
+  const worker = { node: { type: "rhizomorph" }, plugins };
+  const fullNode = await sim.node("a", oldNode({ plugins }));
+  await sim.run(2000);
+  await undoFinalization(fullNode.value);
+  const charges: string[] = [];
+  const servers = [await sim.node("s1", oldNode(worker)), await sim.node("s2", oldNode(worker))];
+  for (const { name, value } of servers) {
+    await value.serve(till, { pay: () => `${charges.push(name)}` }).whenReady();
+  }
+  const caller = await sim.node("caller", simulatedNode(worker));
+  await sim.run(5000);
+
+  const pay = () => caller.value.client(till).pay(undefined, { idempotencyKey: "order-1" });
+  for (let repeat = 0; repeat < 6; repeat++) assert.equal(await pay(), "1");
+  await sim.stop(charges[0]);
+  await assert.rejects(pay(), { mayHaveRun: true });
+  assert.equal(charges.length, 1);
+});

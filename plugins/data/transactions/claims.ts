@@ -21,6 +21,7 @@ import {
   type WaitingCall,
 } from "../../shared/calls/key_claims.ts";
 import type { Outcome, Replay } from "../../shared/calls/keyed.ts";
+import { decodeFormat, formatRecord, oldestFormat } from "../../shared/node/cluster_format.ts";
 import { claimsEnabled, claimTypeName } from "../../shared/shards/internal_types.ts";
 import { enableType } from "./markers.ts";
 import { maxResultBytes } from "./key_rows.ts";
@@ -59,6 +60,7 @@ export interface ClaimsDependencies {
 export class ClusterClaims implements KeyClaims {
   readonly #dependencies: ClaimsDependencies;
   readonly #log: RateLimitedLogger;
+  #isUsedByAll = false;
   #enabled: Promise<void> | undefined;
   #withdrawals = 0;
 
@@ -70,6 +72,10 @@ export class ClusterClaims implements KeyClaims {
   get isAvailable(): boolean {
     const [sessions] = this.#dependencies.sessions;
     return sessions !== undefined;
+  }
+
+  isUsedByAll(): true | Promise<boolean> {
+    return this.#isUsedByAll || withoutCallContext(() => this.#readFormat());
   }
 
   claim(request: ClaimRequest, call: WaitingCall): Promise<HeldKey | Replay> {
@@ -90,6 +96,13 @@ export class ClusterClaims implements KeyClaims {
     this.#enabled ??= enableType(this.#dependencies.engine(), claimsEnabled);
     this.#enabled.catch(() => this.#enabled = undefined);
     return this.#enabled;
+  }
+
+  async #readFormat(): Promise<boolean> {
+    const { engine, signal } = this.#dependencies;
+    const { entries: [entry] } = await engine().read(formatRecord.table, { signal });
+    this.#isUsedByAll ||= decodeFormat(entry?.value) >= oldestFormat;
+    return this.#isUsedByAll;
   }
 
   async #claim(request: ClaimRequest, call: WaitingCall): Promise<HeldKey | Replay> {

@@ -34,6 +34,12 @@ export interface KeyClaims {
   /** False if this node lacks a plugin that claims need. */
   readonly isAvailable: boolean;
   /**
+   * True once the servers of release 10 claim keys too, which they do from format 10 on. Only that
+   * answer is cached. Release 12 deletes this method.
+   * @throws `no_quorum`.
+   */
+  isUsedByAll(): true | Promise<boolean>;
+  /**
    * Takes a key, or returns what its first call has answered, after waiting for that.
    * @throws if the record cannot be reached. The key is then left as it was.
    */

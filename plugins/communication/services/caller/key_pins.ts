@@ -14,7 +14,7 @@ export interface PinnedNode {
   /** The node of the last call; undefined while no call can have run. */
   node: NodeRef | undefined;
   /** True if the cluster had claims when the key was first sent. */
-  readonly hasClaims: boolean;
+  hasClaims: boolean;
 }
 
 /** The keys that this node has sent to methods that are not idempotent. */
@@ -35,6 +35,10 @@ export class KeyPins {
   }
 
   #newPin(): PinnedNode {
-    return { node: undefined, hasClaims: availableClaims(this.#claims) !== undefined };
+    const isUsed = availableClaims(this.#claims)?.isUsedByAll();
+    const pin = { node: undefined, hasClaims: isUsed === true };
+    // Without an answer the key stays with its first server, which is safe.
+    if (isUsed instanceof Promise) isUsed.then((it) => pin.hasClaims = it, () => {});
+    return pin;
   }
 }
