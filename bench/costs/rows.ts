@@ -19,7 +19,7 @@ const checkedCallers = {
   topic: [1, 64],
   session: [1, 64],
   put: [64],
-  update: [64],
+  update: [],
   get: [1, 64],
   page: [1, 64],
   job: [1, 64],
