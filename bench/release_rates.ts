@@ -43,26 +43,38 @@ async function start(stack: AsyncDisposableStack, root: string): Promise<Program
   return stack.use(await Program.start(pathToFileURL(root + programPath), { stateDir, ids }));
 }
 
-async function compare(what: string, earlierRoot: string, rounds: number): Promise<Row> {
-  const round: RoundOptions = { what, operations: roundSizes[what], inFlight };
-  const leastOfOurs: number[] = [];
-  const leastOfEarlier: number[] = [];
-  for (let pair = 0; pair < pairs; pair++) {
-    await using programs = new AsyncDisposableStack();
-    const current = await start(programs, rootPath);
-    const earlier = await start(programs, earlierRoot);
+/** The least times of one kind of operation in one pair of processes, in µs. */
+type LeastTimes = { readonly what: string; readonly ours: number; readonly before: number };
+
+async function measurePair(
+  earlierRoot: string,
+  kinds: readonly string[],
+  rounds: number,
+): Promise<LeastTimes[]> {
+  await using programs = new AsyncDisposableStack();
+  const current = await start(programs, rootPath);
+  const earlier = await start(programs, earlierRoot);
+  const least: LeastTimes[] = [];
+  for (const what of kinds) {
+    const round: RoundOptions = { what, operations: roundSizes[what], inFlight };
     const sides = {
       ours: () => current.ask<number>("round", round),
-      earlier: () => earlier.ask<number>("round", round),
+      before: () => earlier.ask<number>("round", round),
     };
     await alternate(warmUpRounds, sides);
-    const times = await alternate(Math.ceil(rounds / pairs), sides);
-    leastOfOurs.push(Math.min(...times.ours));
-    leastOfEarlier.push(Math.min(...times.earlier));
+    const { ours, before } = await alternate(rounds, sides);
+    addRows(least, { what, ours: Math.min(...ours), before: Math.min(...before) });
   }
-  const ours = Math.min(...leastOfOurs);
-  const before = Math.min(...leastOfEarlier);
-  const ratio = { value: ours / before, ...rangeOfRatios(leastOfOurs, leastOfEarlier) };
+  return least;
+}
+
+function rowOf(what: string, least: readonly LeastTimes[]): Row {
+  const ofPairs = least.filter((it) => it.what === what);
+  const allOurs = ofPairs.map((it) => it.ours);
+  const allBefore = ofPairs.map((it) => it.before);
+  const ours = Math.min(...allOurs);
+  const before = Math.min(...allBefore);
+  const ratio = { value: ours / before, ...rangeOfRatios(allOurs, allBefore) };
   return { what, ours, before, ratio };
 }
 
@@ -78,8 +90,10 @@ export async function benchReleaseRates(
   const earlierRoot = `${folder.path}/`;
   await unpackInto(earlierRoot, release);
   await Deno.copyFile(rootPath + programPath, earlierRoot + programPath);
-  const rows: Row[] = [];
-  for (const what of only) addRows(rows, await compare(what, earlierRoot, rounds));
+  const least: LeastTimes[] = [];
+  for (let pair = 0; pair < pairs; pair++) {
+    least.push(...await measurePair(earlierRoot, only, Math.ceil(rounds / pairs)));
+  }
   return {
     bench: "release_rates",
     what: `the least CPU time of one operation, with ${inFlight} in flight`,
@@ -89,7 +103,7 @@ export async function benchReleaseRates(
       { key: "before", title: `release ${release}: µs` },
       { key: "ratio", title: "ratio" },
     ],
-    rows,
+    rows: only.map((what) => rowOf(what, least)),
   };
 }
 
