@@ -16,13 +16,15 @@ type Row = Pick<CostRow, "name" | "isChecked">;
 
 /** The share by which the function calls of a checked row may differ from the saved ones. */
 const tolerance = 0.05;
+/** A row that keeps less than this share of its calls may no longer be counted properly. */
+const minShare = 0.5;
 /** A file with less than this share of a row's calls is not saved, and a smaller gain is not named. */
 const minFileShare = 0.005;
 /** The most files that are named for one rise. */
 const maxNamedFiles = 5;
 const howToSave = 'run "deno task costs --save", and commit bench/costs/saved.json';
 
-/** Fails if a checked row has more function calls than were saved, or none were saved for it. */
+/** Fails if a checked row has no saved counts, more function calls, or less than half of them. */
 export function compareCosts(costs: ReadonlyMap<Row, Cost>, saved: SavedCosts): Verdict {
   const failures: string[] = [];
   const falls: string[] = [];
@@ -38,12 +40,14 @@ export function compareCosts(costs: ReadonlyMap<Row, Cost>, saved: SavedCosts): 
       `to ${Math.round(cost.counts.functions)}, by ${Math.round(100 * Math.abs(ratio - 1))}%`;
     if (ratio > 1 + tolerance) {
       failures.push(`${name}: function calls rose ${change}`, ...largestGains(cost, before));
+    } else if (ratio < minShare) {
+      failures.push(`${name}: function calls fell ${change}; check that they are still counted`);
     } else if (ratio < 1 - tolerance) {
       falls.push(`${name}: function calls fell ${change}`);
     }
   }
   if (failures.length > 0) {
-    const advice = `Remove the new work. If it is needed, ${howToSave} with the reason.`;
+    const advice = `If this change is intended, ${howToSave} with the reason.`;
     return { hasPassed: false, lines: [...falls, ...failures, advice] };
   }
   if (falls.length > 0) {

@@ -23,7 +23,7 @@ Deno.test("10% more function calls fail, and the files that gained most are name
       "call ×1: function calls rose from 500 to 550, by 10%",
       "    40 more in new.ts",
       "    20 more in server.ts",
-      'Remove the new work. If it is needed, run "deno task costs --save", and commit ' +
+      'If this change is intended, run "deno task costs --save", and commit ' +
       "bench/costs/saved.json with the reason.",
     ],
   });
@@ -42,6 +42,12 @@ Deno.test("a fall passes, and asks to save the counts", () => {
   assert.ok(hasPassed);
   assert.equal(lines[0], "call ×1: function calls fell from 500 to 400, by 20%");
   assert.match(lines[1], /deno task costs --save/);
+});
+
+Deno.test("a count that has all but vanished fails", () => {
+  const { hasPassed, lines } = compareCall(costOf({ "link.ts": 0 }));
+  assert.ok(!hasPassed);
+  assert.match(lines[0], /by 100%; check that they are still counted/);
 });
 
 Deno.test("a checked row without saved counts fails", () => {
