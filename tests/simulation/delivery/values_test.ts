@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineMessage, type Node } from "../../../mod.ts";
 import { peers } from "../../../core/mod.ts";
-import { simulatedNode, type Simulation } from "../../../simulation.ts";
+import { simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1, stopNodes: false } as const;
@@ -92,4 +92,14 @@ scenario("scatter and quorum take a definition, and check each reply", once, asy
   );
   await assert.rejects(Array.fromAsync(a.scatter(save, 0.5)), { code: "invalid_argument" });
   await assert.rejects(a.quorum(save, 0.5, { nodes, need: 1 }), { code: "invalid_argument" });
+});
+
+Deno.test("a typed guaranteed message that fails unawaited is an unhandled rejection", async () => {
+  const run = simulate({ seed: 1, runs: 1 }, async (sim) => {
+    const start = simulatedNode({ node: { type: "rhizomorph", ephemeral: true } });
+    const { value: node } = await sim.node("a", start);
+    void node.send("absent", print, { page: 1 }, { reliability: "guaranteed", ttl: "1s" });
+    await sim.run(5000);
+  });
+  await assert.rejects(run, /unhandled promise rejection/);
 });
