@@ -189,12 +189,15 @@ export class PrimaryRig implements Disposable {
       ask: async (node: string, request: ControlRequest, signal: AbortSignal) => {
         const step = `${request.do} ${node}`;
         await this.step(step, signal);
-        return this.answers[step]?.shift();
+        return this.answers[step]?.shift() ?? (request.do === "prepare" ? acceptance : undefined);
       },
       needsRemoteBackup: () => this.needsRemoteBackup,
     } as unknown as ReplicationDependencies;
   }
 }
+
+/** What a node answers by default when it is offered a copy. */
+const acceptance = { hasStore: true };
 
 /** Declares a test that gets a fresh rig. */
 export function primaryTest(name: string, run: (rig: PrimaryRig) => Promise<void>): void {
