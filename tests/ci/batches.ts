@@ -43,13 +43,13 @@ const needsOwnProcess =
 const minMeasurableSeconds = 1;
 
 /**
- * Returns the cores that a file has used. A share of one is rounded up, because a busy machine
- * stretches the wall time, and each new record would otherwise let more files run at once.
+ * Returns the cores that a file has used. A share of one is rounded up to at least half, because a
+ * busy machine stretches the wall time, and each new record would let more files run at once.
  */
 function coresOf({ cpu, wall }: Timing): number {
   if (wall < minMeasurableSeconds) return 1;
   const used = cpu / wall;
-  return [0.25, 0.5, 0.75, 1].find((it) => used <= it) ?? Math.round(used * 2) / 2;
+  return [0.5, 0.75, 1].find((it) => used <= it) ?? Math.round(used * 2) / 2;
 }
 
 function singleBatch(file: SourceFile, timings: Timings): Batch {

@@ -12,7 +12,7 @@ function batch(...rows) {
 
 Deno.test("a file gets the cores that it has used, and a new file gets one", () => {
   const weights = [1, 3, 6, 11, 16].map((cpu) => batch(["a_test.ts", cpu, 10])[0].weight);
-  assert.deepEqual(weights, [0.25, 0.5, 0.75, 1, 1.5]);
+  assert.deepEqual(weights, [0.5, 0.5, 0.75, 1, 1.5]);
   assert.equal(batchesOf([{ path: "a_test.ts", text: "" }], new Map())[0].weight, 1);
   assert.equal(batch(["a_test.ts", 0, 0])[0].weight, 1);
   assert.equal(batch(["tests/simulation/a_test.ts", 1, 10])[0].weight, 1);
