@@ -189,7 +189,7 @@ export class PrimaryRig implements Disposable {
       ask: async (node: string, request: ControlRequest, signal: AbortSignal) => {
         const step = `${request.do} ${node}`;
         await this.step(step, signal);
-        return this.answers[step]?.shift() ?? (request.do === "prepare" ? acceptance : undefined);
+        return this.answers[step]?.shift() ?? (request.do === "offer" ? acceptance : undefined);
       },
       needsRemoteBackup: () => this.needsRemoteBackup,
     } as unknown as ReplicationDependencies;
