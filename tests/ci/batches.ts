@@ -22,7 +22,7 @@ export interface Batch {
 const limits = {
   unit: { least: 25, most: 60 },
   integration: { least: 60, most: 150 },
-  simulation: { least: 45, most: 300 },
+  simulation: { least: 60, most: 450 },
 };
 /** The share of the remaining work of its kind that a batch may take. */
 const maxShare = 1 / 3;

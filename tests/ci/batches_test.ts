@@ -36,7 +36,7 @@ Deno.test("files of one kind and weight share a process, up to a duration", () =
 Deno.test("batches get shorter towards the end of the work", () => {
   const rows = Array.from({ length: 100 }, (_, at) => [`tests/simulation/${at}`, 10, 10]);
   const seconds = batch(...rows).map((it) => it.seconds);
-  assert.deepEqual(seconds, [300, 230, 150, 100, 70, 50, 40, 40, 20]);
+  assert.deepEqual(seconds, [330, 220, 150, 100, 60, 60, 60, 20]);
 });
 
 Deno.test("a file without a record is expected to be like its neighbours", () => {

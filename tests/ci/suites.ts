@@ -47,7 +47,8 @@ export const slowUnitTests: readonly string[] = [
 
 /** The slowest tests, which CI leaves out. Each comment names what CI runs of that component. */
 export const extendedTests: readonly string[] = [
-  // websocket_browser_test.ts and authorize_test.ts
+  // websocket_test.ts, browser_test.ts and authorize_test.ts
+  "tests/integration/gateway/websocket_browser_test.ts",
   "tests/integration/gateway/live_page_test.ts",
   // files_test.ts and the simulation of a page's streams
   "tests/integration/gateway/file_jobs_test.ts",
@@ -60,7 +61,7 @@ export const extendedTests: readonly string[] = [
   "tests/deployment/kubernetes/cluster_test.ts",
   "tests/deployment/kubernetes/ipv6_test.ts",
   "plugins/discovery/kubernetes_test.ts",
-  // tests/upgrade/rolling_test.ts and the life simulation
+  // tests/simulation/restarts/ and the life simulation
   "tests/integration/restarts/deploy_test.ts",
   "tests/integration/sessions/tickets_test.ts",
   // the life simulation
@@ -70,6 +71,7 @@ export const extendedTests: readonly string[] = [
   "tests/upgrade/finalize_test.ts",
   "tests/upgrade/guest_state_test.ts",
   "tests/upgrade/leave_test.ts",
+  "tests/upgrade/local_reads_test.ts",
   "tests/upgrade/pipelining_test.ts",
   "tests/upgrade/queues_test.ts",
   "tests/upgrade/raft_disk_test.ts",
@@ -100,7 +102,8 @@ export const extendedTests: readonly string[] = [
   "tests/upgrade/authorize_test.ts",
   // s3_store_test.ts
   "tests/integration/backups/s3_cluster_test.ts",
-  // failover_test.ts
+  // files_test.ts and tests/simulation/memory/
+  "tests/integration/memory/failover_test.ts",
   "tests/integration/memory/sqlite_drill_test.ts",
   // pages_test.ts, vm_flush_test.ts and the simulation of machines
   "tests/integration/memory/vm_errors_test.ts",
@@ -116,7 +119,6 @@ export const extendedTests: readonly string[] = [
   "tests/integration/cli/demo_interrupt_test.ts",
   // commands_test.ts, which runs each command of the packed package, and bundle_test.ts
   "tests/deployment/package/tutorial_test.ts",
-  "tests/deployment/package/executable_test.ts",
   "tests/deployment/package/jsr_test.ts",
   "tests/integration/cli/getting_started_test.ts",
   "tests/integration/cli/dev_test.ts",
@@ -125,14 +127,14 @@ export const extendedTests: readonly string[] = [
   // the unit tests of the manifests and of joining, and tests/integration/joining/
   "tests/deployment/kubernetes/manifest_test.ts",
   "tests/deployment/kubernetes/join_test.ts",
-  // the kill tests of services, sessions, regions and the journal, and the life simulation
+  // the kill tests of services, sessions and the journal, and the life simulation
   "tests/integration/admin/failovers_test.ts",
   "tests/integration/coordination/failover_test.ts",
   "tests/integration/delivery/kill_test.ts",
   "tests/integration/queues/kill_test.ts",
   "tests/integration/gateway/chat_test.ts",
   "tests/integration/sessions/local_reads_test.ts",
-  // tests/upgrade/rolling_test.ts, and the deploys and stops of the simulations
+  // tests/simulation/restarts/, and the stops of tests/simulation/queues/
   "tests/integration/restarts/rolling_test.ts",
   "tests/integration/restarts/schema_deploy_test.ts",
   "tests/integration/queues/stop_test.ts",
@@ -146,10 +148,15 @@ export const extendedTests: readonly string[] = [
   // the other tests of their folders
   "tests/integration/api/soak_test.ts",
   "tests/integration/backups/full_disk_test.ts",
+  "tests/integration/backups/recovery_guide_test.ts",
   "tests/integration/bad_input/sizes_test.ts",
   "tests/integration/bulk/recursive_copy_test.ts",
+  "tests/integration/cli/one_machine_test.ts",
   "tests/integration/encryption/databases_test.ts",
+  "tests/integration/encryption/encryption_test.ts",
   "tests/integration/encryption/rotation_test.ts",
+  "tests/integration/links/fd_exhaustion_test.ts",
+  "tests/integration/links/own_address_test.ts",
   "tests/integration/memory/engines_test.ts",
   "tests/integration/memory/vm_test.ts",
   "tests/integration/security/remove_command_test.ts",
@@ -157,8 +164,10 @@ export const extendedTests: readonly string[] = [
   "tests/integration/sessions/full_history_test.ts",
   "tests/integration/transactions/postgres_stalls_test.ts",
   "tests/integration/workflows/following_test.ts",
+  "tests/integration/workflows/late_await_test.ts",
   "tests/integration/workflows/storage_test.ts",
-  // membership_test.ts, and the type check of every benchmark
+  // `deno task costs`, and the type check of every benchmark
+  "bench/membership_test.ts",
   "bench/bench_test.ts",
 ];
 

@@ -86,7 +86,7 @@ export function scenario(
   });
 }
 
-/** Declares a {@linkcode scenario} that CI leaves out, because it takes seconds of CPU time. */
+/** Declares a {@linkcode scenario} that CI leaves out, because it takes much CPU time. */
 export function extendedScenario(...declaration: Parameters<typeof scenario>): void {
   if (!isSample()) scenario(...declaration);
 }

@@ -222,7 +222,7 @@ scenario("a client names a gateway's user only with a rule", once, async (sim) =
   assert.equal(await front.client(desks.yes).yes(undefined, asGateway), "jwt:ada");
 });
 
-scenario(
+extendedScenario(
   "health names the nodes whose policy differs for longer than a deploy",
   once,
   async (sim) => {

@@ -9,7 +9,7 @@ import { codeOf } from "../../../mod.ts";
 import { policyConfig } from "../../../plugins/cluster/identity/policy_config.ts";
 import { frameAccess } from "../../../protocols/policy/frames.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { extendedScenario, scenario } from "../harness.ts";
+import { extendedScenario } from "../harness.ts";
 import {
   bytes,
   catalogs,
@@ -427,7 +427,7 @@ extendedScenario(
   },
 );
 
-scenario("a device without the rule's tag keeps the defaults", once, async (sim) => {
+extendedScenario("a device without the rule's tag keeps the defaults", once, async (sim) => {
   const hub = await startHub(sim, policyWithExtras);
   const device = await startDevice(sim, "device", "other");
   await sim.run(1000);

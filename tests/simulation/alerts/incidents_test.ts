@@ -1,5 +1,6 @@
 // Each shipped alert fires on the metrics of a staged incident, and clears after its remedy.
 import assert from "node:assert/strict";
+import { sampled } from "../../harness/seeds.ts";
 import { rootPath } from "../../harness/processes.ts";
 import { callIncidents } from "./call_incidents.ts";
 import { clusterIncidents } from "./cluster_incidents.ts";
@@ -24,7 +25,7 @@ Deno.test("each alert links to its entry on the troubleshooting page", async () 
   }
 });
 
-for (const [alert, script] of Object.entries(incidents)) {
+for (const [alert, script] of sampled(Object.entries(incidents))) {
   siteTest(`${alert} fires, its advice finds the cause, and it clears`, async (site) => {
     const incident = new Incident(site, alert);
     await script(site, incident);

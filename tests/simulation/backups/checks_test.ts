@@ -13,30 +13,34 @@ const failed = ({ checks }) =>
   checks.filter((it) => it.outcome === "failed").map((it) => it.subject);
 const names = (data) => data.map((it) => it.name).sort();
 
-scenario("a dry run reports every check and the scope, and changes nothing", once, async (sim) => {
-  const shop = await Shop.start(sim, "abc");
-  await shop.node.session(account, "ada").add(1);
-  await shop.node.store("prices", z.int()).set("tea", 3);
-  const file = await shop.backUp();
-  await shop.node.session(account, "ada").add(1);
-  await hostAccounts(shop.node, bonus).whenReady();
-  await shop.cluster.hosts[1].value.store("later", z.int()).set("x", 1);
-  shop.cluster.hosts[2].value.get(databases).freeBytes = () => 10;
+extendedScenario(
+  "a dry run reports every check and the scope, and changes nothing",
+  once,
+  async (sim) => {
+    const shop = await Shop.start(sim, "abc");
+    await shop.node.session(account, "ada").add(1);
+    await shop.node.store("prices", z.int()).set("tea", 3);
+    const file = await shop.backUp();
+    await shop.node.session(account, "ada").add(1);
+    await hostAccounts(shop.node, bonus).whenReady();
+    await shop.cluster.hosts[1].value.store("later", z.int()).set("x", 1);
+    shop.cluster.hosts[2].value.get(databases).freeBytes = () => 10;
 
-  const report = await shop.restore(file, { overwrite: false, dryRun: true });
-  assert.deepEqual(failed(report), ["the present data", 'disk space on "c"']);
-  assert.match(report.checks.at(-3).detail, /does not fit on "c".*Make room/);
-  assert.deepEqual(names(report.replaced), ["account", "mycnet.queues", "payout", "prices"]);
-  assert.deepEqual(names(report.leftAlone), ["bonus", "later"]);
-  await assert.rejects(shop.restore(file), { code: "too_large", remedy: /^Nothing was changed/ });
-  assert.equal(await shop.balance("ada"), 2);
+    const report = await shop.restore(file, { overwrite: false, dryRun: true });
+    assert.deepEqual(failed(report), ["the present data", 'disk space on "c"']);
+    assert.match(report.checks.at(-3).detail, /does not fit on "c".*Make room/);
+    assert.deepEqual(names(report.replaced), ["account", "mycnet.queues", "payout", "prices"]);
+    assert.deepEqual(names(report.leftAlone), ["bonus", "later"]);
+    await assert.rejects(shop.restore(file), { code: "too_large", remedy: /^Nothing was changed/ });
+    assert.equal(await shop.balance("ada"), 2);
 
-  shop.cluster.hosts[2].value.get(databases).freeBytes = () => 1e9;
-  assert.deepEqual(failed(await shop.restore(file, { dryRun: true })), []);
-  assert.equal(await shop.balance("ada"), 2);
-  assert.deepEqual(names((await shop.restore(file)).leftAlone), ["bonus", "later"]);
-  assert.equal(await shop.balance("ada"), 1);
-});
+    shop.cluster.hosts[2].value.get(databases).freeBytes = () => 1e9;
+    assert.deepEqual(failed(await shop.restore(file, { dryRun: true })), []);
+    assert.equal(await shop.balance("ada"), 2);
+    assert.deepEqual(names((await shop.restore(file)).leftAlone), ["bonus", "later"]);
+    assert.equal(await shop.balance("ada"), 1);
+  },
+);
 
 scenario("states that no host can read are refused, also for one key", once, async (sim) => {
   const { version, methods } = account;

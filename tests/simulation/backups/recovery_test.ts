@@ -9,7 +9,7 @@ import type { SimNode, Simulation } from "../../../simulation.ts";
 import { raftFiles, storeOf } from "../coordination/damage.ts";
 import { changeGroup, cluster } from "../coordination/fixture.ts";
 import { copyFolder, type FolderCopy, putFolderBack } from "../folder_copy.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Cluster } from "../queues/fixture.ts";
 import { Copy, hosting, note } from "../sessions/history_fixture.ts";
 import { account, Bank, numbered, once, patient } from "./fixture.ts";
@@ -261,7 +261,7 @@ scenario("shards that wait for a lost node continue from their copies", once, as
   assert.deepEqual(await values(), { orders: [2], setting: 2, balance: 2 });
 });
 
-scenario("a type that has lost only some shards is not rolled back", once, async (sim) => {
+extendedScenario("a type that has lost only some shards is not rolled back", once, async (sim) => {
   const { bank, file } = await shopWithBackup(sim, "uvwxyz");
   const logs = await bank.node.get(replicationLog).status();
   const lostNodes = logs.find((it) => it.name === "order")!.shards[0].copies.map((it) => it.node);

@@ -39,7 +39,7 @@ scenario("no subscriber resumes in the history that a restore undid", once, asyn
 
 // https://github.com/hashicorp/consul/issues/3002
 // https://github.com/ioBroker/ioBroker.js-controller/issues/1796
-scenario("no later value or expiry time outlives a restore", once, async (sim) => {
+extendedScenario("no later value or expiry time outlives a restore", once, async (sim) => {
   const bank = await Bank.start(sim, "abc");
   const flags = (at) => bank.hosts[at].value.store("flags", z.int(), { tier: "latent" });
   await flags(0).set("on", 1);

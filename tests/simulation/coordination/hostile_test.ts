@@ -92,24 +92,28 @@ scenario("a client leaves nothing behind that holds a lock for long", once, asyn
   assert.ok((await a.value.lock("safe", { wait: "70s" })).held);
 });
 
-scenario("a watch outlives the end of more records than fit a message", once, async (sim) => {
-  const a = await founder(sim);
-  const hoarder = await client(sim, "hoarder", "hyphae");
-  const { value: watcher } = await client(sim, "watcher");
-  const table = "€".repeat(256);
-  for (let i = 0; i < 45; i++) {
-    const then = Array.from({ length: 256 }, (_, j) => (
-      { table, key: `${i}.${j}`.padEnd(256, "€"), value: new Uint8Array(), bound: true }
-    ));
-    await hoarder.value.get(coordination).commit({ then });
-  }
-  let views = 0;
-  for await (const news of watcher.get(coordination).watch(table, new AbortController().signal)) {
-    if (views++ === 0) hoarder.crash();
-    else if (news.entries.every((it) => it.value === undefined)) break;
-  }
-  assert.deepEqual((await a.value.get(coordination).read(table)).entries, []);
-});
+extendedScenario(
+  "a watch outlives the end of more records than fit a message",
+  once,
+  async (sim) => {
+    const a = await founder(sim);
+    const hoarder = await client(sim, "hoarder", "hyphae");
+    const { value: watcher } = await client(sim, "watcher");
+    const table = "€".repeat(256);
+    for (let i = 0; i < 45; i++) {
+      const then = Array.from({ length: 256 }, (_, j) => (
+        { table, key: `${i}.${j}`.padEnd(256, "€"), value: new Uint8Array(), bound: true }
+      ));
+      await hoarder.value.get(coordination).commit({ then });
+    }
+    let views = 0;
+    for await (const news of watcher.get(coordination).watch(table, new AbortController().signal)) {
+      if (views++ === 0) hoarder.crash();
+      else if (news.entries.every((it) => it.value === undefined)) break;
+    }
+    assert.deepEqual((await a.value.get(coordination).read(table)).entries, []);
+  },
+);
 
 scenario("a handler that waits for a lock gets it after its caller has gone", once, async (sim) => {
   const a = await founder(sim);

@@ -58,7 +58,7 @@ extendedScenario("of a burst of updates of one key none fails", once, async (sim
   assert.equal(await numbers(nodes[0]).get("x"), 150);
 });
 
-scenario("a member that may lack what was agreed gives no backup", once, async (sim) => {
+extendedScenario("a member that may lack what was agreed gives no backup", once, async (sim) => {
   const [a, , c] = await three(sim);
   {
     using _cut = sim.partition(["c"], ["a", "b"]);

@@ -51,16 +51,20 @@ for (const type of ["rhizomorph", "sclerotia"]) {
   });
 }
 
-scenario("a restarted node does not take a time that the other has rejected", once, async (sim) => {
-  const [queue] = queues;
-  const cluster = await Cluster.start(sim, "ab", (node) => node.work(queue, () => {}));
-  await sim.run(30_000);
-  const ids = Array.from({ length: 12 }, (_, at) => `${at}`);
-  const jobs = cluster.node.queue(queue);
-  for (const id of ids) await jobs.add(null, { id, delay: "12h" });
-  sim.clock("a").step(86_400_000);
-  await sim.run(60_000);
-  await sim.restart("b");
-  await sim.run(120_000);
-  for (const id of ids) assert.equal((await jobs.get(id))!.state, "delayed");
-});
+extendedScenario(
+  "a restarted node does not take a time that the other has rejected",
+  once,
+  async (sim) => {
+    const [queue] = queues;
+    const cluster = await Cluster.start(sim, "ab", (node) => node.work(queue, () => {}));
+    await sim.run(30_000);
+    const ids = Array.from({ length: 12 }, (_, at) => `${at}`);
+    const jobs = cluster.node.queue(queue);
+    for (const id of ids) await jobs.add(null, { id, delay: "12h" });
+    sim.clock("a").step(86_400_000);
+    await sim.run(60_000);
+    await sim.restart("b");
+    await sim.run(120_000);
+    for (const id of ids) assert.equal((await jobs.get(id))!.state, "delayed");
+  },
+);

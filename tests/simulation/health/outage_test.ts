@@ -61,7 +61,7 @@ extendedScenario("restarts and crashes of one node at a time are no outage", onc
   assert.deepEqual(sim.logs.filter((it) => it.fields?.refusesWrites), []);
 });
 
-scenario("short disks are an outage once they stop a table's growth", once, async (sim) => {
+extendedScenario("short disks are an outage once they stop a table's growth", once, async (sim) => {
   const nodes = await startNodes(sim, "abc");
   const [a, b, c] = nodes;
   await Promise.all(nodes.map((it) => it.value.host(users).whenReady()));

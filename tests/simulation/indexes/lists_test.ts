@@ -90,7 +90,7 @@ scenario("so do those of a partition, and of a type with one large one", once, a
   await compareQueries(sessions.partition("large"), rows.slice(0, 1200), random, 20);
 });
 
-scenario("live queries and bulk changes take several values", once, async (sim) => {
+extendedScenario("live queries and bulk changes take several values", once, async (sim) => {
   const items = await Items.start(sim, "abc", item({ byOwner, byEmail }));
   await items.fill(9, (at) => ({ owner: `o${at % 3}`, rank: at, email: `e${at}` }));
   const where = { owner: anyOf(["o0", "o2", "new", "o0"]) };

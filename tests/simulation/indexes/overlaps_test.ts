@@ -138,7 +138,7 @@ scenario("an index finds a default that is added within a union", once, async (s
   assert.equal(await items.index("byInfo", open).count(), 10);
 });
 
-scenario("a new index waits for the defaults within a union", once, async (sim) => {
+extendedScenario("a new index waits for the defaults within a union", once, async (sim) => {
   const items = await Items.start(
     sim,
     "abc",

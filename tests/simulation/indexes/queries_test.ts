@@ -2,10 +2,10 @@
 import assert from "node:assert/strict";
 import { indexLimits } from "../../../core/contracts/session_indexes.ts";
 import { ShardParticipant } from "../../../plugins/data/shards/transactions/shard_participant.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { byEmail, byOwner, byTag, item, Items, keyOf, keysOf, once } from "./fixture.ts";
 
-scenario(
+extendedScenario(
   "a query pages through a range in both orders, from memory and from disk",
   once,
   async (sim) => {

@@ -106,13 +106,17 @@ scenario("nothing waits for the pass if the values are declared unchanged", once
   assert.ok(sim.now - sinceMs < 500, `${sim.now - sinceMs} ms`);
 });
 
-scenario("a wrong declaration is reported, and the answers are right", once, async (sim) => {
-  const { items, owned } = await canary(sim, declared, lowered);
-  assert.match(items.hosts[2].value.health().reasons.join(), /unchangedSince: 1, but migrate/);
-  assert.deepEqual(await owned(declared, "ada"), keysOf(24));
-  await items.deploy(newer);
-  await assertHeals(sim, items.hosts);
-});
+extendedScenario(
+  "a wrong declaration is reported, and the answers are right",
+  once,
+  async (sim) => {
+    const { items, owned } = await canary(sim, declared, lowered);
+    assert.match(items.hosts[2].value.health().reasons.join(), /unchangedSince: 1, but migrate/);
+    assert.deepEqual(await owned(declared, "ada"), keysOf(24));
+    await items.deploy(newer);
+    await assertHeals(sim, items.hosts);
+  },
+);
 
 extendedScenario("a random indexed value from migrate is reported", once, async (sim) => {
   const { items } = await canary(sim, newer, (it) => ({ ...it, email: crypto.randomUUID() }));
@@ -204,7 +208,7 @@ extendedScenario("a handler's change during the pass stops no old query", once, 
   assert.equal((await owned(older, "Ada")).length, 23);
 });
 
-scenario("old code misses no new session with converted values", once, async (sim) => {
+extendedScenario("old code misses no new session with converted values", once, async (sim) => {
   const { items, owned, keyOn } = await canary(sim, newer, lowered);
   await items.set(keyOn(true, 24), { owner: "ada", rank: 0 });
   await items.admin("POST", "/byOwner/rebuild");

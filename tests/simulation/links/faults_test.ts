@@ -122,7 +122,7 @@ extendedScenario(
   },
 );
 
-scenario(
+extendedScenario(
   "a stalled server is routed around, and used again when it moves on",
   { seeds: 3 },
   async (sim) => {

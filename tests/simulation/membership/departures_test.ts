@@ -5,7 +5,7 @@ import { admin } from "../../../core/contracts/admin.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { defineService, type Node, type NodeOptions } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const options = { seeds: 3, runs: 1, stopNodes: false } as const;
 const place = defineService("place", {
@@ -67,13 +67,17 @@ for (const [ending, end] of Object.entries(endings)) {
   });
 }
 
-scenario("a node does not reclaim its id from a process that runs", options, async (sim) => {
-  const { live } = await withCopy(sim);
-  const { generation } = live.value.self;
-  await sim.run(300_000);
-  assert.equal(live.value.self.generation, generation);
-  assert.equal(live.value.health().status, "unhealthy");
-});
+extendedScenario(
+  "a node does not reclaim its id from a process that runs",
+  options,
+  async (sim) => {
+    const { live } = await withCopy(sim);
+    const { generation } = live.value.self;
+    await sim.run(300_000);
+    assert.equal(live.value.self.generation, generation);
+    assert.equal(live.value.health().status, "unhealthy");
+  },
+);
 
 scenario("later nodes do not show a worker that has left as joining", options, async (sim) => {
   await start(sim, "full");

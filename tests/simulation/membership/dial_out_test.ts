@@ -4,7 +4,7 @@ import { z } from "zod";
 import { MycnetError, peers } from "../../../core/mod.ts";
 import type { Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const once = { seeds: 1, stopNodes: false };
 
@@ -80,7 +80,7 @@ scenario(
 );
 
 for (const type of ["rhizomorph", "sclerotia"] as const) {
-  scenario(`a ${type} that moves behind NAT and back does not flap`, once, async (sim) => {
+  extendedScenario(`a ${type} that moves behind NAT and back does not flap`, once, async (sim) => {
     const { seen, allSee } = await observers(sim);
     const { value: edge } = await sim.node("edge", member(type));
     await sim.run(5000);

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { holders } from "../../../core/contracts/holders.ts";
 import { capability, definePlugin } from "../../../plugin.ts";
 import { sampledPairs } from "../../harness/seeds.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { bytes, Site } from "./site.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
@@ -114,7 +114,7 @@ scenario("a region's holders cannot be spared while the third node is dead", onc
   await sim.until(() => owed().every((it) => it === undefined), 30_000);
 });
 
-scenario("a leave waits for a slow copy, and shows its progress", once, async (sim) => {
+extendedScenario("a leave waits for a slow copy, and shows its progress", once, async (sim) => {
   const site = await Site.start(sim, "xyz");
   await (await site.write({ bytes: 8 * bytes }))[Symbol.asyncDispose]();
   site.slowCopy(15);

@@ -95,7 +95,7 @@ scenario("a region grows in a deploy, and keeps its size in a rollback", once, a
   assert.equal(rolledBack[0].bytes.indexOf(0), bytes + 1);
 });
 
-scenario("a crash at any step of a growth loses nothing", once, async (sim) => {
+extendedScenario("a crash at any step of a growth loses nothing", once, async (sim) => {
   const site = await Site.start(sim, "xy");
   await (await site.write({ bytes: 4096 }))[Symbol.asyncDispose]();
   for (let step = 0; step < 16; step++) {
@@ -219,7 +219,7 @@ scenario("a new primary counts only its own checkpoints", { seeds: 1, runs: 1 },
   assert.ok(counted("y") < 10);
 });
 
-scenario(
+extendedScenario(
   "a lost region shows in health and metrics until it is loaded",
   { seeds: 1, runs: 1 },
   async (sim) => {

@@ -244,7 +244,7 @@ extendedScenario(
   },
 );
 
-scenario(
+extendedScenario(
   "both memories are equal after each checkpoint, while relays die and ways are cut",
   { transport, seeds: 2 },
   async (sim) => {

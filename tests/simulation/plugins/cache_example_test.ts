@@ -104,18 +104,22 @@ extendedScenario(
   },
 );
 
-scenario("new settings apply at once, and spare a running refresh", options, async (sim) => {
-  const { origin, servers, get } = await start(sim);
-  await get();
-  await sim.run(10_000);
-  await get();
-  for (const { value: node } of servers) {
-    await sim.track("reload", node.reconfigure({ plugins: { cache: cacheEntry("1m") } }));
-  }
-  await sim.run(30_000);
-  assert.equal(await get(), 2);
-  assert.equal(origin.loads, 2);
-});
+extendedScenario(
+  "new settings apply at once, and spare a running refresh",
+  options,
+  async (sim) => {
+    const { origin, servers, get } = await start(sim);
+    await get();
+    await sim.run(10_000);
+    await get();
+    for (const { value: node } of servers) {
+      await sim.track("reload", node.reconfigure({ plugins: { cache: cacheEntry("1m") } }));
+    }
+    await sim.run(30_000);
+    assert.equal(await get(), 2);
+    assert.equal(origin.loads, 2);
+  },
+);
 
 scenario("health names a refresh that hangs, until the origin is back", options, async (sim) => {
   const { origin, get, reasons } = await start(sim);

@@ -139,7 +139,7 @@ for (const [name, trouble] of Object.entries(troubles)) {
   });
 }
 
-scenario("the attempts of a transaction share their losses", once, async (sim) => {
+extendedScenario("the attempts of a transaction share their losses", once, async (sim) => {
   const cluster = await new Supervised(sim, { hosts: three, raft: true }).start(hostReports);
   const caller = await cluster.caller("x");
   const error = await failureOf(caller.transaction(async (tx) => {

@@ -23,7 +23,7 @@ async function statesOf({ hosts }: Supervised): Promise<Record<string, string[]>
 }
 
 for (const [idempotent, crashes] of [[false, 1], [true, 4]] as const) {
-  scenario(
+  extendedScenario(
     `a run is lost after ${crashes} crashes (idempotent: ${idempotent})`,
     once,
     async (sim) => {

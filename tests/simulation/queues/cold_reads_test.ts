@@ -1,7 +1,7 @@
 // Jobs that are on disk only are read without blocking the event loop.
 import assert from "node:assert/strict";
 import { makeCold, watchReads } from "../cold_reads.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Cluster, many, once, queueOf, sleep } from "./fixture.ts";
 
 const jobs = queueOf();
@@ -78,20 +78,28 @@ scenario("a call that is given up while it waits for the disk does not run", onc
   assert.equal((await queue.status()).totals.added, 1000);
 });
 
-scenario("large inputs are read no further ahead than an answer reaches", once, async (sim) => {
-  const count = 150;
-  const inputBytes = 200_000;
-  const cluster = await Cluster.start(sim, "a");
-  for (let at = 0; at < count; at++) await cluster.node.queue(jobs).add(new Uint8Array(inputBytes));
-  await makeCold(sim, cluster.hosts[0]);
-  await cluster.node.queue(jobs).status();
-  using reads = watchReads(sim, 5);
-  let ran = 0;
-  cluster.node.work(jobs, () => void ran++, { concurrency: 200 });
-  await sim.until(() => ran === count, 60_000);
-  assert.ok(reads.backgroundBytes < 1.5 * count * inputBytes, `${reads.backgroundBytes} bytes`);
-  assert.ok(reads.blocking < 10, "a row is read again only when the full cache was emptied");
-});
+extendedScenario(
+  "large inputs are read no further ahead than an answer reaches",
+  once,
+  async (sim) => {
+    const count = 150;
+    const inputBytes = 200_000;
+    const cluster = await Cluster.start(sim, "a");
+    for (let at = 0; at < count; at++) {
+      await cluster.node.queue(jobs).add(
+        new Uint8Array(inputBytes),
+      );
+    }
+    await makeCold(sim, cluster.hosts[0]);
+    await cluster.node.queue(jobs).status();
+    using reads = watchReads(sim, 5);
+    let ran = 0;
+    cluster.node.work(jobs, () => void ran++, { concurrency: 200 });
+    await sim.until(() => ran === count, 60_000);
+    assert.ok(reads.backgroundBytes < 1.5 * count * inputBytes, `${reads.backgroundBytes} bytes`);
+    assert.ok(reads.blocking < 10, "a row is read again only when the full cache was emptied");
+  },
+);
 
 scenario("a worker with the shortest lease works on while reads hang", once, async (sim) => {
   const { cluster } = await coldBacklog(sim, 500);

@@ -77,7 +77,7 @@ const interruptions = {
   ],
 };
 for (const [name, [reason, interrupt]] of Object.entries(interruptions)) {
-  scenario(`a leave that ${name} says so, and can be repeated`, once, async (sim) => {
+  extendedScenario(`a leave that ${name} says so, and can be repeated`, once, async (sim) => {
     const { world, operator } = await slowLeave(sim);
     await interrupt({ world, operator });
     await sim.run(55_000);
@@ -156,7 +156,7 @@ scenario("a node that cannot host its only copies says why it stays", once, asyn
   assert.match((await operator.report("x")).leaveRefusal, /cannot host "numbers"/);
 });
 
-scenario("handlers that always overlap do not hold up a leave", once, async (sim) => {
+extendedScenario("handlers that always overlap do not hold up a leave", once, async (sim) => {
   const { nodes } = await LogWorld.start(sim, "abc");
   const methods = { work: { input: z.void(), output: z.void(), timeout: "30s" } };
   const busy = defineSession("busy", { version: 1, shards: 3, state: z.null(), methods });
@@ -202,7 +202,7 @@ extendedScenario(
   },
 );
 
-scenario("health names a stopped voter until it is back", once, async (sim) => {
+extendedScenario("health names a stopped voter until it is back", once, async (sim) => {
   const reasons = await seededByA(sim, "abc");
   const { voters } = await sim.nodes[0].value.get(coordination).status();
   const name = voters.find((it) => it !== "a");
@@ -246,7 +246,7 @@ scenario("no vote moves when all nodes stop together", { ...once, seeds: 3 }, as
   await sim.nodes[0].value.store("notes", z.int()).set("count", 1);
 });
 
-scenario(
+extendedScenario(
   "a node that leaves while it joins the Raft group is no member after",
   once,
   async (sim) => {

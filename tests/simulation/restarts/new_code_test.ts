@@ -233,14 +233,18 @@ extendedScenario("a node is judged by its health at its own turn", once, async (
   await assert.rejects(deploy(sim, nodes), { code: "timeout", message: /"c" to be healthy/ });
 });
 
-scenario("the way back includes the nodes that already run the new code", once, async (sim) => {
-  let shards = 6;
-  const nodes = await start(sim, (node) => {
-    if (node.self.id !== "b") hostUsers(node, {}, shards);
-  });
-  shards = 7;
-  await assert.rejects(deploy(sim, nodes), { message: /"c" .*7 shards/, remedy: /--only b,c,a/ });
-});
+extendedScenario(
+  "the way back includes the nodes that already run the new code",
+  once,
+  async (sim) => {
+    let shards = 6;
+    const nodes = await start(sim, (node) => {
+      if (node.self.id !== "b") hostUsers(node, {}, shards);
+    });
+    shards = 7;
+    await assert.rejects(deploy(sim, nodes), { message: /"c" .*7 shards/, remedy: /--only b,c,a/ });
+  },
+);
 
 scenario(
   "it names the shards if the program serves only once they are ready",
@@ -292,27 +296,34 @@ extendedScenario("it repairs a node whose program waits for other shards", once,
   assert.deepEqual(await deploy(sim, nodes), []);
 });
 
-scenario("a restarted host that reaches no other host has not caught up", once, async (sim) => {
-  const plugins = { static: { seeds: ["a:7000"] }, raft: true };
-  await sim.node("a", simulatedNode({ plugins }));
-  const worker = simulatedNode({ node: { type: "rhizomorph" }, plugins: { ...plugins, file: {} } });
-  const hosts: SimNode<Node>[] = [];
-  for (const name of ["x", "y", "z"]) {
-    const started = await sim.node(name, async (host, context) => {
-      const node = await worker(host, context);
-      hostUsers(node);
-      return node;
+extendedScenario(
+  "a restarted host that reaches no other host has not caught up",
+  once,
+  async (sim) => {
+    const plugins = { static: { seeds: ["a:7000"] }, raft: true };
+    await sim.node("a", simulatedNode({ plugins }));
+    const worker = simulatedNode({
+      node: { type: "rhizomorph" },
+      plugins: { ...plugins, file: {} },
     });
-    hosts.push(started);
-  }
-  await sim.run(20_000);
-  assert.equal(hosts[0].value.health().waitingFor, undefined);
-  await hosts[0].stop();
-  await sim.run(5000);
-  sim.partition(["x"], ["y", "z"]);
-  await sim.restart("x");
-  await sim.run(20_000);
-  assert.match(hosts[0].value.health().waitingFor ?? "", /copies of "user"/);
-  await sim.run(100_000);
-  assert.match(hosts[0].value.health().waitingFor ?? "", /copies of "user"/);
-});
+    const hosts: SimNode<Node>[] = [];
+    for (const name of ["x", "y", "z"]) {
+      const started = await sim.node(name, async (host, context) => {
+        const node = await worker(host, context);
+        hostUsers(node);
+        return node;
+      });
+      hosts.push(started);
+    }
+    await sim.run(20_000);
+    assert.equal(hosts[0].value.health().waitingFor, undefined);
+    await hosts[0].stop();
+    await sim.run(5000);
+    sim.partition(["x"], ["y", "z"]);
+    await sim.restart("x");
+    await sim.run(20_000);
+    assert.match(hosts[0].value.health().waitingFor ?? "", /copies of "user"/);
+    await sim.run(100_000);
+    assert.match(hosts[0].value.health().waitingFor ?? "", /copies of "user"/);
+  },
+);

@@ -247,22 +247,26 @@ scenario("a job with one attempt is not repeated", once, async (sim) => {
   assert.equal(runs, 1);
 });
 
-scenario("a job that causes the shortage itself does not run for ever", once, async (sim) => {
-  const pair = await Pair.start(sim);
-  const { host, hostMemory } = pair;
-  let runs = 0;
-  host.work(jobs, async () => {
-    runs++;
-    hostMemory.liveMiB = 370;
-    try {
-      await sleep(500);
-      return await host.session(counter, "own").add(1);
-    } finally {
-      hostMemory.liveMiB = 100;
-    }
-  });
-  const { id } = await host.queue(jobs).add(0);
-  await sim.run(30 * 60_000);
-  const info = await host.queue(jobs).get(id);
-  assert.equal(info?.state, "failed", `it has run ${runs} times`);
-});
+extendedScenario(
+  "a job that causes the shortage itself does not run for ever",
+  once,
+  async (sim) => {
+    const pair = await Pair.start(sim);
+    const { host, hostMemory } = pair;
+    let runs = 0;
+    host.work(jobs, async () => {
+      runs++;
+      hostMemory.liveMiB = 370;
+      try {
+        await sleep(500);
+        return await host.session(counter, "own").add(1);
+      } finally {
+        hostMemory.liveMiB = 100;
+      }
+    });
+    const { id } = await host.queue(jobs).add(0);
+    await sim.run(30 * 60_000);
+    const info = await host.queue(jobs).get(id);
+    assert.equal(info?.state, "failed", `it has run ${runs} times`);
+  },
+);

@@ -2,10 +2,10 @@
 // whatever way it dies, and its return is noticed.
 import assert from "node:assert/strict";
 import { codeOf } from "../../../mod.ts";
-import { isLinked, lossy, scenario, work, World } from "../harness.ts";
+import { extendedScenario, isLinked, lossy, scenario, work, World } from "../harness.ts";
 
 for (const connections of ["silent", "reset", "clean"] as const) {
-  scenario(
+  extendedScenario(
     `calls survive a server that dies at any moment and returns (${connections})`,
     { seeds: 5 },
     async (sim) => {

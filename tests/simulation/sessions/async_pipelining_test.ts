@@ -42,23 +42,27 @@ extendedScenario("async handlers without outside effects wait for no answer", on
   assert.ok(sim.now - sinceMs < 2000, `${sim.now - sinceMs} ms`);
 });
 
-scenario("middleware runs once for each pipelined call, and reorders none", once, async (sim) => {
-  const world = await startWorld(sim);
-  const session = world.session("k");
-  let runs = 0;
-  world.ownerOf("k").value.use(async (_call, next) => {
-    runs++;
-    await sim.run(sim.random.float());
-    return await next();
-  });
-  const sinceMs = sim.now;
-  const calls = range(500).map((item) =>
-    item % 2 === 0 ? session.push(item, patient) : session.slowPush({ item, ms: 0.1 }, patient)
-  );
-  assert.deepEqual(await Promise.all(calls), range(500));
-  assert.equal(runs, 500);
-  assert.ok(sim.now - sinceMs < 1500, `${sim.now - sinceMs} ms`);
-});
+extendedScenario(
+  "middleware runs once for each pipelined call, and reorders none",
+  once,
+  async (sim) => {
+    const world = await startWorld(sim);
+    const session = world.session("k");
+    let runs = 0;
+    world.ownerOf("k").value.use(async (_call, next) => {
+      runs++;
+      await sim.run(sim.random.float());
+      return await next();
+    });
+    const sinceMs = sim.now;
+    const calls = range(500).map((item) =>
+      item % 2 === 0 ? session.push(item, patient) : session.slowPush({ item, ms: 0.1 }, patient)
+    );
+    assert.deepEqual(await Promise.all(calls), range(500));
+    assert.equal(runs, 500);
+    assert.ok(sim.now - sinceMs < 1500, `${sim.now - sinceMs} ms`);
+  },
+);
 
 scenario("calls behind one that middleware refuses pass through it once", once, async (sim) => {
   const world = await startWorld(sim);

@@ -125,31 +125,38 @@ scenario("a misspelled field, a returned copy and a busy key are reported", once
   await assert.rejects(users.updateMany(red, (it) => it.n++), /changed 49 .*held by a handler/);
 });
 
-scenario("dry runs are checked by a canary's code, and move no shard to it", once, async (sim) => {
-  const versionOf = (stateVersion) =>
-    defineSession("user", {
-      ...parts,
-      stateVersion,
-      shards: 6,
-      state: parts.state.extend({ n: z.int().max(stateVersion * 10) }),
-    });
-  const cluster = await ProgramCluster.start(sim, "abc", hosting(versionOf(1)));
-  await cluster.node("a").sessions(versionOf(1)).importMany(many(30));
-  await cluster.deploy("c", hosting(versionOf(2)));
-  await sim.run(60_000);
-  const users = cluster.node("c").sessions(versionOf(2));
-  const owners = cluster.owners("user");
-  const dryRun = { dryRun: true };
-  assert.equal((await users.updateMany({ prefix: "" }, (it) => it.n = 20, dryRun)).changed, 30);
-  assert.deepEqual(cluster.owners("user"), owners);
-  assert.equal((await users.updateMany(red, (it) => it.n = 21, dryRun)).failed, 30);
-  const rows = many(30).map(({ key }) => ({ key: `new/${key}`, state: { team: "", n: 20, x: 1 } }));
-  const { changed, unknownFields } = await users.importMany(rows, dryRun);
-  assert.deepEqual({ changed, unknownFields }, { changed: 30, unknownFields: { x: 30 } });
-  assert.equal((await users.deleteMany(red, dryRun)).changed, 30);
-  await sim.run(60_000);
-  assert.deepEqual(cluster.owners("user"), owners);
-});
+extendedScenario(
+  "dry runs are checked by a canary's code, and move no shard to it",
+  once,
+  async (sim) => {
+    const versionOf = (stateVersion) =>
+      defineSession("user", {
+        ...parts,
+        stateVersion,
+        shards: 6,
+        state: parts.state.extend({ n: z.int().max(stateVersion * 10) }),
+      });
+    const cluster = await ProgramCluster.start(sim, "abc", hosting(versionOf(1)));
+    await cluster.node("a").sessions(versionOf(1)).importMany(many(30));
+    await cluster.deploy("c", hosting(versionOf(2)));
+    await sim.run(60_000);
+    const users = cluster.node("c").sessions(versionOf(2));
+    const owners = cluster.owners("user");
+    const dryRun = { dryRun: true };
+    assert.equal((await users.updateMany({ prefix: "" }, (it) => it.n = 20, dryRun)).changed, 30);
+    assert.deepEqual(cluster.owners("user"), owners);
+    assert.equal((await users.updateMany(red, (it) => it.n = 21, dryRun)).failed, 30);
+    const rows = many(30).map(({ key }) => ({
+      key: `new/${key}`,
+      state: { team: "", n: 20, x: 1 },
+    }));
+    const { changed, unknownFields } = await users.importMany(rows, dryRun);
+    assert.deepEqual({ changed, unknownFields }, { changed: 30, unknownFields: { x: 30 } });
+    assert.equal((await users.deleteMany(red, dryRun)).changed, 30);
+    await sim.run(60_000);
+    assert.deepEqual(cluster.owners("user"), owners);
+  },
+);
 
 scenario(
   "an import reports unknown fields, and repeats with computed defaults",

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { type Program, ProgramCluster } from "./program.ts";
 
@@ -35,7 +35,7 @@ const v1 = shop(1, card);
 const v2 = shop(2, z.object({ to: z.enum(["card", "voucher"]), cents: z.int().optional() }));
 const newInputs = [{ to: "card", cents: 500 }, { to: "voucher" }];
 
-scenario("a timer with a new input moves its shard to a newer host", once, async (sim) => {
+extendedScenario("a timer with a new input moves its shard to a newer host", once, async (sim) => {
   const cluster = await ProgramCluster.start(sim, "abc", v2.program);
   for (const input of newInputs) {
     await cluster.deploy("c", v2.program);

@@ -20,7 +20,7 @@ async function setFree(sim, hosts, bytes: number): Promise<void> {
   await sim.run(1000);
 }
 
-scenario("sessions stop growing once too few copies have room", once, async (sim) => {
+extendedScenario("sessions stop growing once too few copies have room", once, async (sim) => {
   const world = await start(sim, "abc", { expireAfter: "1m" });
   const backups = world.hosts.filter((it) => it !== world.ownerOf("a"));
   await setFree(sim, world.hosts, 700e6);

@@ -58,7 +58,7 @@ for (const durability of ["disk", "memory"] as const) {
   });
 }
 
-scenario("sessions survive a restart of the whole cluster", once, async (sim) => {
+extendedScenario("sessions survive a restart of the whole cluster", once, async (sim) => {
   const world = await SessionWorld.start(sim, "abc");
   await underLoad(sim, world, async () => {
     await world.restartAll();
@@ -104,7 +104,7 @@ scenario("no answer, event or handler sees a change that is then lost", once, as
   assert.deepEqual(leaks, []);
 });
 
-scenario("timers fire on the next primary, and after a restart", once, async (sim) => {
+extendedScenario("timers fire on the next primary, and after a restart", once, async (sim) => {
   const world = await SessionWorld.start(sim, "abc");
   await world.run("k", ({ setTimer }) => {
     setTimer("soon", { method: "push", input: 1, after: "2s" });

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { backups } from "../../../core/contracts/backups.ts";
 import { MycnetError } from "../../../mod.ts";
 import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { alone, Copy, healthOf, hosting, note, typeWith } from "./history_fixture.ts";
 import { ProgramCluster, sleep } from "./program.ts";
@@ -85,35 +85,39 @@ scenario("an operator lets a consumer go past a key", once, async (sim) => {
   assert.deepEqual(listed, [{ key: "k2", reason: "refused" }]);
 });
 
-scenario("keys that are set aside are bounded, and outlast a restart", once, async (sim) => {
-  const cluster = await ProgramCluster.start(sim, "a", hosting(single));
-  const values = new Map();
-  let refusedBelow = 100;
-  const follow = (node) =>
-    node.follow(note, "copy", (changes, { setAside }) => {
-      for (const { key, state } of changes) {
-        if (state.n < refusedBelow) setAside(key, "too small");
-        else values.set(key, state.n);
-      }
-    });
-  await importNumbers(cluster.node("a"), 110);
-  follow(cluster.node("a"));
-  await sim.run(3000);
-  await cluster.deploy("a", hosting(single));
-  const node = cluster.node("a");
-  follow(node);
-  await node.session(note, "k0").set(500);
-  await sim.run(20_000);
-  assert.deepEqual([values.size, values.get("k0")], [11, 500]);
-  assert.match(await healthOf(node), /99 keys are set aside/);
-  for (const key of ["x", "y"]) await node.session(note, key).set(1);
-  await sim.run(5000);
-  assert.match(await healthOf(node), /fails/);
-  refusedBelow = 0;
-  await sim.run(60_000);
-  assert.equal(values.size, 112);
-  assert.doesNotMatch(await healthOf(node), /consumer/);
-});
+extendedScenario(
+  "keys that are set aside are bounded, and outlast a restart",
+  once,
+  async (sim) => {
+    const cluster = await ProgramCluster.start(sim, "a", hosting(single));
+    const values = new Map();
+    let refusedBelow = 100;
+    const follow = (node) =>
+      node.follow(note, "copy", (changes, { setAside }) => {
+        for (const { key, state } of changes) {
+          if (state.n < refusedBelow) setAside(key, "too small");
+          else values.set(key, state.n);
+        }
+      });
+    await importNumbers(cluster.node("a"), 110);
+    follow(cluster.node("a"));
+    await sim.run(3000);
+    await cluster.deploy("a", hosting(single));
+    const node = cluster.node("a");
+    follow(node);
+    await node.session(note, "k0").set(500);
+    await sim.run(20_000);
+    assert.deepEqual([values.size, values.get("k0")], [11, 500]);
+    assert.match(await healthOf(node), /99 keys are set aside/);
+    for (const key of ["x", "y"]) await node.session(note, key).set(1);
+    await sim.run(5000);
+    assert.match(await healthOf(node), /fails/);
+    refusedBelow = 0;
+    await sim.run(60_000);
+    assert.equal(values.size, 112);
+    assert.doesNotMatch(await healthOf(node), /consumer/);
+  },
+);
 
 scenario("a state that cannot be migrated is set aside until it is gone", once, async (sim) => {
   const cluster = await ProgramCluster.start(sim, "a", hosting(single));
@@ -186,29 +190,33 @@ async function shardsOf(node) {
   return await open("note");
 }
 
-scenario("each troubled consumer is named, with the way past its key", once, async (sim) => {
-  const node = await alone(sim, single);
-  await importNumbers(node, 1);
-  node.follow(note, "aside", ([{ key }], { setAside }) => setAside(key, "refused"));
-  node.follow(note, "stuck", () => Promise.reject(new Error("long ".repeat(200))));
-  const outage = new MycnetError("unavailable", "down", { details: { reason: "outage" } });
-  node.follow(note, "down", () => Promise.reject(outage));
-  await sim.run(10_000);
-  const health = await healthOf(node);
-  assert.match(health, /aside\W+of\W+note\W+is incomplete/);
-  assert.match(health, /set-aside note stuck --add KEY/);
-  assert.match(health, /down\W+of\W+note\W+fails;/);
-  const { consumers } = await (await shardsOf(node)).ask(0, "historyStatus", null);
-  const failures = Object.fromEntries(consumers.map((it) => [it.name, it.failure]));
-  assert.match(failures.stuck, /^at the key "k0": long.*set-aside note stuck --add k0`$/);
-  assert.equal(failures.down, "down");
-  await sim.run(6 * 60_000);
-  const later = await healthOf(node);
-  assert.match(later, /set-aside note stuck --add KEY/);
-  assert.match(later, /down\W+of\W+note/);
-});
+extendedScenario(
+  "each troubled consumer is named, with the way past its key",
+  once,
+  async (sim) => {
+    const node = await alone(sim, single);
+    await importNumbers(node, 1);
+    node.follow(note, "aside", ([{ key }], { setAside }) => setAside(key, "refused"));
+    node.follow(note, "stuck", () => Promise.reject(new Error("long ".repeat(200))));
+    const outage = new MycnetError("unavailable", "down", { details: { reason: "outage" } });
+    node.follow(note, "down", () => Promise.reject(outage));
+    await sim.run(10_000);
+    const health = await healthOf(node);
+    assert.match(health, /aside\W+of\W+note\W+is incomplete/);
+    assert.match(health, /set-aside note stuck --add KEY/);
+    assert.match(health, /down\W+of\W+note\W+fails;/);
+    const { consumers } = await (await shardsOf(node)).ask(0, "historyStatus", null);
+    const failures = Object.fromEntries(consumers.map((it) => [it.name, it.failure]));
+    assert.match(failures.stuck, /^at the key "k0": long.*set-aside note stuck --add k0`$/);
+    assert.equal(failures.down, "down");
+    await sim.run(6 * 60_000);
+    const later = await healthOf(node);
+    assert.match(later, /set-aside note stuck --add KEY/);
+    assert.match(later, /down\W+of\W+note/);
+  },
+);
 
-scenario("a shard that waits at its limit still retries its keys", once, async (sim) => {
+extendedScenario("a shard that waits at its limit still retries its keys", once, async (sim) => {
   const node = await alone(sim, single);
   const seen = [];
   node.follow(note, "copy", (changes, { setAside }) => {

@@ -367,7 +367,7 @@ scenario("erasures that overlap leave only the later changes", once, async (sim)
   assert.ok(await node.sessions(note).bytes() < 1000);
 });
 
-scenario("a dry run of undo moves no shard to a canary", once, async (sim) => {
+extendedScenario("a dry run of undo moves no shard to a canary", once, async (sim) => {
   const cluster = await ProgramCluster.start(sim, "abc", hosting(note));
   for (const key of "abcdefghijkl") await cluster.node("a").session(note, key).set(1);
   const mistake = await cluster.node("a").sessions(note).deleteMany({ prefix: "" });

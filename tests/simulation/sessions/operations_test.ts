@@ -4,12 +4,12 @@ import { z } from "zod";
 import { maintenance } from "../../../core/contracts/node.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { defineSession } from "../../../mod.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { LogWorld } from "../shards/fixture.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
 
-scenario("a node that shards depend on leaves only by force", once, async (sim) => {
+extendedScenario("a node that shards depend on leaves only by force", once, async (sim) => {
   const world = await LogWorld.start(sim, "xyz", { voters: "v" });
   const operator = world.nodes.v.value.get(maintenance);
   await operator.leave("z", false);

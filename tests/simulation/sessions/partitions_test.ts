@@ -29,29 +29,33 @@ async function fill(node, keys: string[], type = ticket) {
   for (const [at, key] of keys.entries()) await node.session(type, key).open(at, patient);
 }
 
-scenario("a partition has only its own keys, also among others in its shard", once, async (sim) => {
-  const type = ticketOf(true, 1);
-  const node = (await start(sim, "a", type)).node("a");
-  const own = ["a/", "a/1", "a/b/c", ...Array.from({ length: 300 }, (_, at) => `a/x${100 + at}`)];
-  const others = ["a", "a0", "a./1", "a0/1", 'a"/1', "ab/1", "/a"];
-  await fill(node, [...own, ...others], type);
-  const all = node.sessions(type);
-  const partition = all.partition("a");
-  assert.deepEqual(keysOf(await Array.fromAsync(partition.list())), own);
-  assert.deepEqual(keysOf(await Array.fromAsync(partition.list({ prefix: "a/b" }))), ["a/b/c"]);
-  assert.equal(await partition.count(), own.length);
-  assert.equal(await all.partition('a"').count(), 1);
-  const query = partition.index("byState", open);
-  const { next } = await query.page({ limit: 2 });
-  assert.deepEqual(keysOf((await query.page({ after: next, limit: 1000 })).items), own.slice(2));
-  await node.session(type, "a/1").open(999);
-  assert.equal((await query.first({ order: "desc" })).key, "a/1");
-  assert.equal(await query.count(), own.length);
-  assert.equal(await all.index("byState", open).count(), own.length + others.length);
-  assert.equal(await all.partition("ab").index("byNumber", { number: 999 }).first(), undefined);
-  assert.throws(() => all.partition("a/"), { code: "invalid_argument" });
-  await assert.rejects(partition.list({ prefix: "b" }).next(), /must start with "a\/"/);
-});
+extendedScenario(
+  "a partition has only its own keys, also among others in its shard",
+  once,
+  async (sim) => {
+    const type = ticketOf(true, 1);
+    const node = (await start(sim, "a", type)).node("a");
+    const own = ["a/", "a/1", "a/b/c", ...Array.from({ length: 300 }, (_, at) => `a/x${100 + at}`)];
+    const others = ["a", "a0", "a./1", "a0/1", 'a"/1', "ab/1", "/a"];
+    await fill(node, [...own, ...others], type);
+    const all = node.sessions(type);
+    const partition = all.partition("a");
+    assert.deepEqual(keysOf(await Array.fromAsync(partition.list())), own);
+    assert.deepEqual(keysOf(await Array.fromAsync(partition.list({ prefix: "a/b" }))), ["a/b/c"]);
+    assert.equal(await partition.count(), own.length);
+    assert.equal(await all.partition('a"').count(), 1);
+    const query = partition.index("byState", open);
+    const { next } = await query.page({ limit: 2 });
+    assert.deepEqual(keysOf((await query.page({ after: next, limit: 1000 })).items), own.slice(2));
+    await node.session(type, "a/1").open(999);
+    assert.equal((await query.first({ order: "desc" })).key, "a/1");
+    assert.equal(await query.count(), own.length);
+    assert.equal(await all.index("byState", open).count(), own.length + others.length);
+    assert.equal(await all.partition("ab").index("byNumber", { number: 999 }).first(), undefined);
+    assert.throws(() => all.partition("a/"), { code: "invalid_argument" });
+    await assert.rejects(partition.list({ prefix: "b" }).next(), /must start with "a\/"/);
+  },
+);
 
 extendedScenario(
   "queries of a partition take few messages, and follow a failover",

@@ -101,7 +101,7 @@ scenario("a pipelined refusal is repeated as it was after a failover", once, asy
   assert.deepEqual(await calls, [1, undefined, 2]);
 });
 
-scenario("the owner's middleware runs once for each call", once, async (sim) => {
+extendedScenario("the owner's middleware runs once for each call", once, async (sim) => {
   const world = await slowNetwork(sim);
   let runs = 0;
   world.ownerOf("k").value.use((call, next) => {
@@ -179,7 +179,7 @@ extendedScenario(
   },
 );
 
-scenario("a reload of the caller keeps the order of its calls", once, async (sim) => {
+extendedScenario("a reload of the caller keeps the order of its calls", once, async (sim) => {
   const world = await slowNetwork(sim);
   const session = world.session("k");
   const calls = range(600).map((item) =>

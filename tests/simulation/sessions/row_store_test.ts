@@ -83,21 +83,25 @@ async function withPlainTable(sim: Simulation) {
   return { ...world, host, file, reserveBytes, reports, assertConverted };
 }
 
-scenario("a host converts its rows before it serves, through crashes", once, async (sim) => {
-  const { host, file, assertConverted } = await withPlainTable(sim);
-  let crashes = 0;
-  for (; countOf(file(), "rows") > 0; crashes++) {
+extendedScenario(
+  "a host converts its rows before it serves, through crashes",
+  once,
+  async (sim) => {
+    const { host, file, assertConverted } = await withPlainTable(sim);
+    let crashes = 0;
+    for (; countOf(file(), "rows") > 0; crashes++) {
+      await host.start();
+      await sim.run(crashes);
+      host.crash();
+    }
+    assert.ok(crashes > 3, `${crashes} crashes`);
     await host.start();
-    await sim.run(crashes);
-    host.crash();
-  }
-  assert.ok(crashes > 3, `${crashes} crashes`);
-  await host.start();
-  await assertConverted();
-  assert.ok(!sim.logs.some((it) => /damaged/.test(it.message)));
-});
+    await assertConverted();
+    assert.ok(!sim.logs.some((it) => /damaged/.test(it.message)));
+  },
+);
 
-scenario("a host that stops does not wait for its conversion", once, async (sim) => {
+extendedScenario("a host that stops does not wait for its conversion", once, async (sim) => {
   const { host, file, assertConverted } = await withPlainTable(sim);
   const { write } = ShardDatabase.prototype;
   ShardDatabase.prototype.write = async function (batches) {
@@ -117,7 +121,7 @@ scenario("a host that stops does not wait for its conversion", once, async (sim)
   await assertConverted();
 });
 
-scenario("whenReady outlasts a long conversion, which health names", once, async (sim) => {
+extendedScenario("whenReady outlasts a long conversion, which health names", once, async (sim) => {
   const { host, hosting, reports, assertConverted } = await withPlainTable(sim);
   const { write } = ShardDatabase.prototype;
   ShardDatabase.prototype.write = async function (batches) {

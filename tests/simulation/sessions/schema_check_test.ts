@@ -50,19 +50,23 @@ scenario("health does not quote a stored value from the error of migrate", once,
   assert.doesNotMatch(items.reasons, /secret/);
 });
 
-scenario("states beyond the sample block the next host too, until corrected", once, async (sim) => {
-  const items = await Items.start(sim, "abc", loose);
-  await items.fill(600, (at) => ({ rank: at === 300 || at === 599 ? "x" : at }));
-  await items.deploy(numeric, items.hosts.slice(1));
-  assert.deepEqual(items.hosts.map(blocks), [false, true, true]);
-  await items.set(keyOf(300), { rank: 1 });
-  await sim.run(6000);
-  assert.match(items.reasons, /is invalid in a session|is missing in a session/);
-  assert.ok(sim.logs.some((it) => it.fields?.key === "k00599"));
-  await items.session(keyOf(599)).remove(undefined, patient);
-  await sim.run(6000);
-  assert.equal(items.reasons, "");
-});
+extendedScenario(
+  "states beyond the sample block the next host too, until corrected",
+  once,
+  async (sim) => {
+    const items = await Items.start(sim, "abc", loose);
+    await items.fill(600, (at) => ({ rank: at === 300 || at === 599 ? "x" : at }));
+    await items.deploy(numeric, items.hosts.slice(1));
+    assert.deepEqual(items.hosts.map(blocks), [false, true, true]);
+    await items.set(keyOf(300), { rank: 1 });
+    await sim.run(6000);
+    assert.match(items.reasons, /is invalid in a session|is missing in a session/);
+    assert.ok(sim.logs.some((it) => it.fields?.key === "k00599"));
+    await items.session(keyOf(599)).remove(undefined, patient);
+    await sim.run(6000);
+    assert.equal(items.reasons, "");
+  },
+);
 
 extendedScenario("a query that would miss the mismatched states fails", once, async (sim) => {
   const indexes = { byBan: { on: ["isBanned"] }, byRank: { on: ["rank"] } };

@@ -107,26 +107,30 @@ scenario("a crash in a journal's repair keeps the readable entries", once, async
   assert.deepEqual(entries.slice(0, 4), [0, 1, 2, 3]);
 });
 
-scenario("crashes and a second damage during a repair, with three hosts", few, async (sim) => {
-  using world = await DiskWorld.start(sim, "abc");
-  const host = world.ownerOf(keys[0]);
-  await world.changeAll();
-  await host.stop();
-  await host.start();
-  await world.underLoad(async () => {
-    for (let round = 0; round < 6; round++) {
-      host.crash();
-      const kind = sim.random.pick(["shard journal", "sessions.db", "Raft file"] as const);
-      if (round % 2 === 0) await world.disks.get(host)!.damage([kind], "flipped");
-      await host.start();
-      await sim.run(sim.random.float() * sim.random.pick([20, 200, 3000]));
-    }
-  });
-  await world.heal();
-  await world.assertIntact();
-});
+extendedScenario(
+  "crashes and a second damage during a repair, with three hosts",
+  few,
+  async (sim) => {
+    using world = await DiskWorld.start(sim, "abc");
+    const host = world.ownerOf(keys[0]);
+    await world.changeAll();
+    await host.stop();
+    await host.start();
+    await world.underLoad(async () => {
+      for (let round = 0; round < 6; round++) {
+        host.crash();
+        const kind = sim.random.pick(["shard journal", "sessions.db", "Raft file"] as const);
+        if (round % 2 === 0) await world.disks.get(host)!.damage([kind], "flipped");
+        await host.start();
+        await sim.run(sim.random.float() * sim.random.pick([20, 200, 3000]));
+      }
+    });
+    await world.heal();
+    await world.assertIntact();
+  },
+);
 
-scenario("a host repairs its sessions.db three times", few, async (sim) => {
+extendedScenario("a host repairs its sessions.db three times", few, async (sim) => {
   using world = await DiskWorld.start(sim, "abc");
   const host = world.ownerOf(keys[0]);
   await world.changeAll();
@@ -271,7 +275,7 @@ for (const fault of ["missing", "truncated to nothing"]) {
   });
 }
 
-scenario("one damaged segment after compaction, with three hosts", few, async (sim) => {
+extendedScenario("one damaged segment after compaction, with three hosts", few, async (sim) => {
   const world = await LogWorld.start(sim, "xyz", { voters: "v", entryBytes: 200_000 });
   for (let at = 0; at < 33; at++) await world.appendToAll();
   const victim = world.nodes[world.primaries(0)[0]];

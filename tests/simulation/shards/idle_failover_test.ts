@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { replicationLog, shardsTable } from "../../../core/contracts/replication_log.ts";
 import { GroupClient } from "../../../plugins/cluster/coordination/raft/client.ts";
 import type { Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { options } from "./disk_faults.ts";
 import { ManyLogs } from "./many_logs.ts";
 
@@ -20,19 +20,26 @@ async function start(sim: Simulation, count = 270) {
   return { world, routes, shards, keepingX };
 }
 
-scenario("shards with work drop a dead backup at once, and idle ones later", once, async (sim) => {
-  const { world, shards, keepingX } = await start(sim);
-  const [written, read, ...idle] = shards;
-  world.nodes.x.crash();
-  await sim.run(500);
-  assert.deepEqual(keepingX(), shards);
-  const { primary } = world.primaryOf("log", read);
-  const work = Promise.all([world.append("log", written), primary.committed()]);
-  assert.ok(await Promise.race([work, sim.run(100).then(() => undefined)]), "the work has waited");
-  assert.deepEqual(keepingX(), idle);
-  await sim.run(4500);
-  assert.deepEqual(keepingX(), []);
-});
+extendedScenario(
+  "shards with work drop a dead backup at once, and idle ones later",
+  once,
+  async (sim) => {
+    const { world, shards, keepingX } = await start(sim);
+    const [written, read, ...idle] = shards;
+    world.nodes.x.crash();
+    await sim.run(500);
+    assert.deepEqual(keepingX(), shards);
+    const { primary } = world.primaryOf("log", read);
+    const work = Promise.all([world.append("log", written), primary.committed()]);
+    assert.ok(
+      await Promise.race([work, sim.run(100).then(() => undefined)]),
+      "the work has waited",
+    );
+    assert.deepEqual(keepingX(), idle);
+    await sim.run(4500);
+    assert.deepEqual(keepingX(), []);
+  },
+);
 
 scenario("a host with few shards drops a dead backup from all at once", once, async (sim) => {
   const { world, keepingX } = await start(sim, 32);
@@ -41,7 +48,7 @@ scenario("a host with few shards drops a dead backup from all at once", once, as
   assert.deepEqual(keepingX(), []);
 });
 
-scenario("idle shards keep a backup that restarts at once", once, async (sim) => {
+extendedScenario("idle shards keep a backup that restarts at once", once, async (sim) => {
   const { world, routes, shards } = await start(sim);
   const versions = () => shards.map((it) => routes.get(it).version);
   const before = versions();

@@ -15,7 +15,7 @@ import { Shard } from "../../../plugins/data/replication_log/shard/shard.ts";
 import { Snapshots } from "../../../plugins/data/replication_log/replication/snapshots.ts";
 import { GroupClient } from "../../../plugins/cluster/coordination/raft/client.ts";
 import { Journal } from "../../../plugins/shared/journal/journal.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { options } from "./disk_faults.ts";
 import { ManyLogs } from "./many_logs.ts";
 
@@ -62,7 +62,7 @@ scenario("the policy applies to each log of a batch", once, async (sim) => {
   await Promise.all(refused);
 });
 
-scenario(
+extendedScenario(
   "a failover changes the placements of many logs in each transaction",
   once,
   async (sim) => {

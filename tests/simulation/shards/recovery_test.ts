@@ -5,7 +5,7 @@ import { metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { damageJournal } from "../damaged_disk.ts";
 import { options } from "./disk_faults.ts";
 import { DiskWorld, keys } from "./disk_fixture.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { watchHealth } from "../liveness.ts";
 import { LogWorld } from "./fixture.ts";
 
@@ -20,20 +20,24 @@ async function gauge(node, name: string): Promise<number | undefined> {
   return value;
 }
 
-scenario("an old copy of a host's files does not win by starting first", once, async (sim) => {
-  using world = await DiskWorld.start(sim, "abc");
-  const old = world.ownerOf(keys[0]);
-  await world.disks.get(old)!.backUp();
-  await world.changeAll();
-  for (const host of world.hosts) host.crash();
-  await world.disks.get(old)!.damage(["shard journal", "sessions.db"], "older");
-  await old.start();
-  await sim.run(20_000);
-  assert.match(health(old), /cannot serve any shard of "account"/);
-  for (const host of world.hosts) if (host !== old) await host.start();
-  await world.heal();
-  await world.assertIntact();
-});
+extendedScenario(
+  "an old copy of a host's files does not win by starting first",
+  once,
+  async (sim) => {
+    using world = await DiskWorld.start(sim, "abc");
+    const old = world.ownerOf(keys[0]);
+    await world.disks.get(old)!.backUp();
+    await world.changeAll();
+    for (const host of world.hosts) host.crash();
+    await world.disks.get(old)!.damage(["shard journal", "sessions.db"], "older");
+    await old.start();
+    await sim.run(20_000);
+    assert.match(health(old), /cannot serve any shard of "account"/);
+    for (const host of world.hosts) if (host !== old) await host.start();
+    await world.heal();
+    await world.assertIntact();
+  },
+);
 
 scenario("a restarted copy waits for another member, or for an operator", once, async (sim) => {
   const world = await LogWorld.start(sim, "xy", { voters: "v" });

@@ -5,7 +5,7 @@ import { decodeGroup } from "../../../plugins/shared/journal/group.ts";
 import { simulate } from "../../../simulation.ts";
 import { storeOf } from "../coordination/damage.ts";
 import { damageJournal, journalsOf } from "../damaged_disk.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { options } from "./disk_faults.ts";
 import { ManyLogs } from "./many_logs.ts";
 import { splitJournal } from "./old_layouts.ts";
@@ -26,7 +26,7 @@ async function powerCycle({ nodes: { x } }: ManyLogs): Promise<void> {
   await x.start();
 }
 
-scenario("an idle log holds no segment", once, async (sim) => {
+extendedScenario("an idle log holds no segment", once, async (sim) => {
   const world = await ManyLogs.start(sim, { hosts: "x", logs });
   await world.append("quiet");
   await sim.run(10_000);
@@ -73,21 +73,25 @@ scenario("a log whose checkpoints fail holds up no other, and recovers", once, a
   await world.assertIntact();
 });
 
-scenario("damage heals in every log, also in one that is hosted later", once, async (sim) => {
-  const world = await ManyLogs.start(sim, { hosts: "xyz", logs });
-  for (let at = 0; at < 10; at++) await world.append(logs[at % 2]);
-  await world.unhost("quiet");
-  world.nodes.x.crash();
-  await damageJournal(world.nodes.x);
-  await world.nodes.x.start();
-  await sim.run(5000);
-  await world.append("busy");
-  await powerCycle(world);
-  world.host("quiet");
-  await world.assertIntact();
-  const repaired = sim.logs.filter((it) => /journal of a .* is damaged/.test(it.message));
-  assert.deepEqual(repaired.map((it) => it.fields.log), logs);
-});
+extendedScenario(
+  "damage heals in every log, also in one that is hosted later",
+  once,
+  async (sim) => {
+    const world = await ManyLogs.start(sim, { hosts: "xyz", logs });
+    for (let at = 0; at < 10; at++) await world.append(logs[at % 2]);
+    await world.unhost("quiet");
+    world.nodes.x.crash();
+    await damageJournal(world.nodes.x);
+    await world.nodes.x.start();
+    await sim.run(5000);
+    await world.append("busy");
+    await powerCycle(world);
+    world.host("quiet");
+    await world.assertIntact();
+    const repaired = sim.logs.filter((it) => /journal of a .* is damaged/.test(it.message));
+    assert.deepEqual(repaired.map((it) => it.fields.log), logs);
+  },
+);
 
 scenario("the only copy does not answer from a damaged parked file", once, async (sim) => {
   const world = await ManyLogs.start(sim, { hosts: "x", logs });
@@ -199,7 +203,7 @@ const faults: Record<string, (world: ManyLogs) => Promise<void>> = {
 
 for (const [name, inject] of Object.entries(faults)) {
   // The only copy has no other to repair it, so any loss shows.
-  scenario(`${name} at any point of a conversion loses nothing`, once, async (sim) => {
+  extendedScenario(`${name} at any point of a conversion loses nothing`, once, async (sim) => {
     const world = await ManyLogs.start(sim, { hosts: "x", logs });
     const isUnfinished = async () =>
       (await world.files("x")).some((it) => /-.*(00000001\.journal|\.parked)$/.test(it.slice(7)));

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { spores, store } from "../../../plugin.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1 } as const;
 
@@ -22,28 +22,32 @@ async function start(sim: Simulation, { count = 300 } = {}) {
   return { node, plugins, flags, files, save };
 }
 
-scenario("writes are appended, outlast a crash, and are folded by a stop", once, async (sim) => {
-  const { flags, files, save } = await start(sim);
-  const snapshot = await files().read("spores");
-  for (let at = 0; at < 30; at++) await save(`${at}`, at === 0 ? undefined : "new");
-  assert.deepEqual(await files().read("spores"), snapshot);
-  const log = (await files().read("spores.log"))!;
-  assert.ok(log.length < 10_000);
-  await files().write("spores.log", log.subarray(0, -5));
-  await sim.restart("a");
-  const values = await Promise.all(["0", "28", "29"].map((it) => flags().get(it)));
-  assert.deepEqual(values, [undefined, "new", "old"]);
+extendedScenario(
+  "writes are appended, outlast a crash, and are folded by a stop",
+  once,
+  async (sim) => {
+    const { flags, files, save } = await start(sim);
+    const snapshot = await files().read("spores");
+    for (let at = 0; at < 30; at++) await save(`${at}`, at === 0 ? undefined : "new");
+    assert.deepEqual(await files().read("spores"), snapshot);
+    const log = (await files().read("spores.log"))!;
+    assert.ok(log.length < 10_000);
+    await files().write("spores.log", log.subarray(0, -5));
+    await sim.restart("a");
+    const values = await Promise.all(["0", "28", "29"].map((it) => flags().get(it)));
+    assert.deepEqual(values, [undefined, "new", "old"]);
 
-  await save("28", "newer");
-  await files().write("spores.log", log); // Only a fold can save the write now.
-  await sim.stop("a");
-  await sim.restart("a");
-  assert.equal(await flags().get("28"), "newer");
+    await save("28", "newer");
+    await files().write("spores.log", log); // Only a fold can save the write now.
+    await sim.stop("a");
+    await sim.restart("a");
+    assert.equal(await flags().get("28"), "newer");
 
-  await files().write("spores.log", log); // It belongs to an earlier snapshot.
-  await sim.restart("a");
-  assert.equal(await flags().get("28"), "newer");
-});
+    await files().write("spores.log", log); // It belongs to an earlier snapshot.
+    await sim.restart("a");
+    assert.equal(await flags().get("28"), "newer");
+  },
+);
 
 scenario("a stop while the values are being read loses none", once, async (sim) => {
   const count = 1500;

@@ -21,13 +21,13 @@ async function startExpiring(sim, parts) {
   return { clock: cluster.nodes.get("a")!.clock, get: () => table.get(key) };
 }
 
-scenario("a backup whose clock is ahead hides no record", once, async (sim) => {
+extendedScenario("a backup whose clock is ahead hides no record", once, async (sim) => {
   const { clock, get } = await startExpiring(sim, { expireAfter: "1m", expireFrom: "creation" });
   clock.step(120_000);
   for (let round = 0; round < 5; round++) assert.deepEqual(await get(), {});
 });
 
-scenario("reads on a backup whose clock is behind defer an expiry", once, async (sim) => {
+extendedScenario("reads on a backup whose clock is behind defer an expiry", once, async (sim) => {
   const { clock, get } = await startExpiring(sim, { expireAfter: "10s" });
   clock.step(-20_000);
   for (let second = 0; second < 15; second++) {

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { defineSession, defineTable } from "../../../mod.ts";
 import { services } from "../../../plugin.ts";
 import { LocalReads } from "../../../plugins/data/replication_log/reads/local_reads.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { once, patient } from "../sessions/fixture.ts";
 import { ProgramCluster } from "../sessions/program.ts";
 
@@ -171,26 +171,30 @@ scenario("a read-only method runs on a backup only if it says so", once, async (
   assert.throws(() => defineSession("place", { ...parts, methods }), /needs readOnly: true/);
 });
 
-scenario("the reads of a dead host delay writes by no more than a lease", once, async (sim) => {
-  const { cluster, table } = await start(sim);
-  const timeOfFailover = async (isReading: boolean) => {
-    const key = cluster.keyOn("user", "b");
-    await table.put(key, user("blue"));
-    if (isReading) await cluster.node("b").table(users).get(key);
-    await sim.run(isReading ? 300 : 3000);
-    const sinceMs = sim.now;
-    cluster.nodes.get("b")!.crash({ connections: "reset" });
-    await table.put(key, user("blue"), patient);
-    const tookMs = sim.now - sinceMs;
-    await cluster.start("b", (it) => it.host(users));
-    await sim.until(() => cluster.owners("user").includes("b"), 200_000);
-    await sim.run(20_000);
-    return tookMs;
-  };
-  const idleMs = await timeOfFailover(false);
-  const readingMs = await timeOfFailover(true);
-  assert.ok(readingMs <= idleMs + 200, `${readingMs} ms against ${idleMs} ms`);
-});
+extendedScenario(
+  "the reads of a dead host delay writes by no more than a lease",
+  once,
+  async (sim) => {
+    const { cluster, table } = await start(sim);
+    const timeOfFailover = async (isReading: boolean) => {
+      const key = cluster.keyOn("user", "b");
+      await table.put(key, user("blue"));
+      if (isReading) await cluster.node("b").table(users).get(key);
+      await sim.run(isReading ? 300 : 3000);
+      const sinceMs = sim.now;
+      cluster.nodes.get("b")!.crash({ connections: "reset" });
+      await table.put(key, user("blue"), patient);
+      const tookMs = sim.now - sinceMs;
+      await cluster.start("b", (it) => it.host(users));
+      await sim.until(() => cluster.owners("user").includes("b"), 200_000);
+      await sim.run(20_000);
+      return tookMs;
+    };
+    const idleMs = await timeOfFailover(false);
+    const readingMs = await timeOfFailover(true);
+    assert.ok(readingMs <= idleMs + 200, `${readingMs} ms against ${idleMs} ms`);
+  },
+);
 
 scenario("reads of the nearest copy do not use up one host's rate", once, async (sim) => {
   const rate = { perSecond: 10, burst: 10 };

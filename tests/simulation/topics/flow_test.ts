@@ -50,7 +50,7 @@ scenario("a publish resolves although later ones keep the queue full", once, asy
   assert.ok(!resolved.has(299));
 });
 
-scenario(
+extendedScenario(
   "only a subscriber that is several times slower than another gets gaps",
   once,
   async (sim) => {

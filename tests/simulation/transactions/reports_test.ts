@@ -249,28 +249,32 @@ extendedScenario("a decision is kept while one shard has not applied it", once, 
 });
 
 // https://github.com/yugabyte/yugabyte-db/issues/267
-scenario("a reader sees a commit on every shard once it has seen it on one", once, async (sim) => {
-  const { w, hosts, keys } = await start(sim);
-  let isDone = false;
-  const readers = hosts.map(async ({ value }) => {
-    for (let seen = 0; !isDone; await sim.run(sim.random.below(60))) {
-      const { length } = await value.session(...sim.random.pick(keys)).peek(undefined, patient);
-      assert.ok(length >= seen, `${length} changes after ${seen}`);
-      seen = length;
-    }
-  });
-  const write = async () => {
-    for (const id of range(12)) {
-      // From 2 s on, recovery races with the coordinator to apply and delete the decision.
-      const delayMs = id % 2 === 0 ? 2000 + sim.random.below(2000) : sim.random.below(200);
-      before(w, "commit", () => sim.run(delayMs), sim.random.pick(keys.slice(1))[1]);
-      await pushAll(w, keys, id);
-    }
-    isDone = true;
-  };
-  await Promise.all([write(), ...readers]);
-  assert.deepEqual(await lists(w, keys), keys.map(() => range(12)));
-});
+extendedScenario(
+  "a reader sees a commit on every shard once it has seen it on one",
+  once,
+  async (sim) => {
+    const { w, hosts, keys } = await start(sim);
+    let isDone = false;
+    const readers = hosts.map(async ({ value }) => {
+      for (let seen = 0; !isDone; await sim.run(sim.random.below(60))) {
+        const { length } = await value.session(...sim.random.pick(keys)).peek(undefined, patient);
+        assert.ok(length >= seen, `${length} changes after ${seen}`);
+        seen = length;
+      }
+    });
+    const write = async () => {
+      for (const id of range(12)) {
+        // From 2 s on, recovery races with the coordinator to apply and delete the decision.
+        const delayMs = id % 2 === 0 ? 2000 + sim.random.below(2000) : sim.random.below(200);
+        before(w, "commit", () => sim.run(delayMs), sim.random.pick(keys.slice(1))[1]);
+        await pushAll(w, keys, id);
+      }
+      isDone = true;
+    };
+    await Promise.all([write(), ...readers]);
+    assert.deepEqual(await lists(w, keys), keys.map(() => range(12)));
+  },
+);
 
 // https://github.com/dotnet/orleans/issues/8589
 for (const [verb, ids] of [["decide", [2]], ["commit", [1, 2]]] as const) {

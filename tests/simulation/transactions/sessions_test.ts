@@ -176,7 +176,7 @@ extendedScenario(
   },
 );
 
-scenario(
+extendedScenario(
   "a planned move waits for no transaction, and a reload keeps them working",
   once,
   async (sim) => {
@@ -247,26 +247,32 @@ scenario(
 
 for (const hasCommitted of [true, false]) {
   const outcome = hasCommitted ? "commits if one shard has" : "waits for an operator";
-  scenario(`after a restore, a transfer that Raft decides ${outcome}`, once, async (sim) => {
-    const { nodes: [w, a], keys } = await start(sim);
-    await transfer(w, keys);
-    await untilFinished(sim, a);
-    const backup = await coordinationState(a);
-    holdControl(w, (verb, key) => verb === "commit" && (key === keys[1] || !hasCommitted));
-    void transferByRaft(w, keys);
-    await sim.run(100);
-    await coordinationState(a, backup);
-    w.crash();
-    if (!hasCommitted) {
-      await sim.run(60_000);
-      const [{ id, state }] = await pending(a);
-      assert.equal(state, "in doubt");
-      await assert.rejects(a.value.session(account, keys[0]).add(0), { code: "deadline_exceeded" });
-      await a.value.get(transactions).resolve(id, "commit");
-    }
-    assert.deepEqual(await balances(a, keys), [-2, 2]);
-    await untilFinished(sim, a);
-  });
+  extendedScenario(
+    `after a restore, a transfer that Raft decides ${outcome}`,
+    once,
+    async (sim) => {
+      const { nodes: [w, a], keys } = await start(sim);
+      await transfer(w, keys);
+      await untilFinished(sim, a);
+      const backup = await coordinationState(a);
+      holdControl(w, (verb, key) => verb === "commit" && (key === keys[1] || !hasCommitted));
+      void transferByRaft(w, keys);
+      await sim.run(100);
+      await coordinationState(a, backup);
+      w.crash();
+      if (!hasCommitted) {
+        await sim.run(60_000);
+        const [{ id, state }] = await pending(a);
+        assert.equal(state, "in doubt");
+        await assert.rejects(a.value.session(account, keys[0]).add(0), {
+          code: "deadline_exceeded",
+        });
+        await a.value.get(transactions).resolve(id, "commit");
+      }
+      assert.deepEqual(await balances(a, keys), [-2, 2]);
+      await untilFinished(sim, a);
+    },
+  );
 }
 
 scenario("only its coordinator can decide a branch, and limits are enforced", once, async (sim) => {

@@ -277,33 +277,37 @@ scenario("after a restore, work commits if a participant has committed", once, a
 });
 
 for (const [outcome, isRecorded] of [["commit", true], ["abort", false]] as const) {
-  scenario(`after a restore, other work waits for an operator to ${outcome}`, once, async (sim) => {
-    const bank = await Bank.start(sim);
-    const { nodes: [w, a], ledgers: [left, right] } = bank;
-    await bank.transfer(w);
-    let backup = await coordinationState(a);
-    void bank.transfer(w);
-    await sim.until(() => right.prepared.size === 1);
-    w.pause(60_000);
-    if (isRecorded) backup = await coordinationState(a);
-    await coordinationState(a, backup);
-    w.crash();
-    await sim.run(60_000);
-    const [{ id, state, reason, participants, ageMs }] = await pending(a);
-    assert.deepEqual([state, participants.toSorted()], ["in doubt", ["left", "right"]]);
-    assert.match(reason, /was restored/);
-    assert.ok(ageMs >= 60_000);
-    assert.equal(left.prepared.size + right.prepared.size, 2);
-    assert.match(a.value.health().reasons.join(), /in doubt: 1/);
-    await a.value.get(transactions).resolve(id, outcome);
-    await bank.settle(sim, a);
-    assert.equal(right.total, outcome === "commit" ? 2 : 1);
-    // The decision is kept for participants that are down, whatever one node's clock says.
-    a.clock.step(30 * day);
-    await sim.run(5000);
-    assert.equal((await a.value.get(coordination).read(table)).entries.length, 1);
-    await bank.transfer(a);
-  });
+  extendedScenario(
+    `after a restore, other work waits for an operator to ${outcome}`,
+    once,
+    async (sim) => {
+      const bank = await Bank.start(sim);
+      const { nodes: [w, a], ledgers: [left, right] } = bank;
+      await bank.transfer(w);
+      let backup = await coordinationState(a);
+      void bank.transfer(w);
+      await sim.until(() => right.prepared.size === 1);
+      w.pause(60_000);
+      if (isRecorded) backup = await coordinationState(a);
+      await coordinationState(a, backup);
+      w.crash();
+      await sim.run(60_000);
+      const [{ id, state, reason, participants, ageMs }] = await pending(a);
+      assert.deepEqual([state, participants.toSorted()], ["in doubt", ["left", "right"]]);
+      assert.match(reason, /was restored/);
+      assert.ok(ageMs >= 60_000);
+      assert.equal(left.prepared.size + right.prepared.size, 2);
+      assert.match(a.value.health().reasons.join(), /in doubt: 1/);
+      await a.value.get(transactions).resolve(id, outcome);
+      await bank.settle(sim, a);
+      assert.equal(right.total, outcome === "commit" ? 2 : 1);
+      // The decision is kept for participants that are down, whatever one node's clock says.
+      a.clock.step(30 * day);
+      await sim.run(5000);
+      assert.equal((await a.value.get(coordination).read(table)).entries.length, 1);
+      await bank.transfer(a);
+    },
+  );
 }
 
 scenario("a coordinator that outlives a restore aborts and runs again", once, async (sim) => {

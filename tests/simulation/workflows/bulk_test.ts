@@ -2,7 +2,7 @@
 import { shardOfKey } from "@mycnet/protocols/replication";
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { extendedScenario, scenario } from "../harness.ts";
+import { extendedScenario } from "../harness.ts";
 import { flow as poisoned, World } from "../poison/world.ts";
 import { Cluster, flow, once, sleep, test, workflowOf } from "./fixture.ts";
 
@@ -86,7 +86,7 @@ test("only a finished run is deleted, with its status, and its id is then free",
   assert.deepEqual([await run.getStatus(), it.ran], [undefined, ["work", "work"]]);
 });
 
-scenario("a run that refuses the change is skipped", once, async (sim) => {
+extendedScenario("a run that refuses the change is skipped", once, async (sim) => {
   const world = await World.start(sim, "a");
   world.poison.add("killer");
   await world.add("body after a step", "killer");

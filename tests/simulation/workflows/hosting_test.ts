@@ -1,7 +1,7 @@
 // Hosts that start together, and hosts that no longer have the code.
 import assert from "node:assert/strict";
 import { replicationLog } from "../../../plugin.ts";
-import { scenario } from "../harness.ts";
+import { extendedScenario, scenario } from "../harness.ts";
 import { Cluster, flow, once, test } from "./fixture.ts";
 
 scenario(
@@ -42,14 +42,18 @@ test("dropping a retired workflow ends that report", async (t) => {
   await t.sim.until(() => !t.cluster.reasons.includes('"flow"'));
 });
 
-scenario("a node that leaves a workflow to the other hosts is not reported", once, async (sim) => {
-  const cluster = await Cluster.start(sim, "abcd");
-  const hosted = cluster.hosts.map((it) => it.value.host(flow, () => 1));
-  await sim.run(10_000);
-  sim.crash("d");
-  await sim.restart("d");
-  await hosted[0][Symbol.asyncDispose]();
-  await sim.run(20_000);
-  assert.doesNotMatch(cluster.reasons, /no longer hosts/);
-  assert.equal(await (await cluster.node.workflow(flow, "r").start(0)).result(), 1);
-});
+extendedScenario(
+  "a node that leaves a workflow to the other hosts is not reported",
+  once,
+  async (sim) => {
+    const cluster = await Cluster.start(sim, "abcd");
+    const hosted = cluster.hosts.map((it) => it.value.host(flow, () => 1));
+    await sim.run(10_000);
+    sim.crash("d");
+    await sim.restart("d");
+    await hosted[0][Symbol.asyncDispose]();
+    await sim.run(20_000);
+    assert.doesNotMatch(cluster.reasons, /no longer hosts/);
+    assert.equal(await (await cluster.node.workflow(flow, "r").start(0)).result(), 1);
+  },
+);

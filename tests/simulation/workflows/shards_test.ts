@@ -46,32 +46,36 @@ async function storedShards(node, name = "flow"): Promise<number | undefined> {
 }
 
 for (const shards of [1, 5, 32]) {
-  scenario(`callers need not know that a workflow has ${shards} shards`, once, async (sim) => {
-    const cluster = await Cluster.start(sim, "a", (node) => {
-      hostSender(node);
-      node.host(workflowOf({ shards }), everyKindOfStep);
-      node.host(child, (input) => input / 2);
-      node.work(squares, (input) => input * input, { concurrency: 10 });
-    });
-    const caller = (await cluster.add("caller")).value;
-    await caller.transaction(async (tx) => {
-      for (const id of ids) await tx.workflow(flow, id).start(4);
-    });
-    await caller.session(sender, "s").send(ids);
-    await sim.run(1000);
-    await Promise.all(ids.map((id) => caller.workflow(flow, id).signal("count", 2)));
-    for (const id of ids) {
-      assert.deepEqual(await caller.workflow(flow, id).result(patient), [3, 16, 2]);
-    }
-    assert.equal(await storedShards(cluster.node), shards);
+  extendedScenario(
+    `callers need not know that a workflow has ${shards} shards`,
+    once,
+    async (sim) => {
+      const cluster = await Cluster.start(sim, "a", (node) => {
+        hostSender(node);
+        node.host(workflowOf({ shards }), everyKindOfStep);
+        node.host(child, (input) => input / 2);
+        node.work(squares, (input) => input * input, { concurrency: 10 });
+      });
+      const caller = (await cluster.add("caller")).value;
+      await caller.transaction(async (tx) => {
+        for (const id of ids) await tx.workflow(flow, id).start(4);
+      });
+      await caller.session(sender, "s").send(ids);
+      await sim.run(1000);
+      await Promise.all(ids.map((id) => caller.workflow(flow, id).signal("count", 2)));
+      for (const id of ids) {
+        assert.deepEqual(await caller.workflow(flow, id).result(patient), [3, 16, 2]);
+      }
+      assert.equal(await storedShards(cluster.node), shards);
 
-    const newcomer = (await cluster.add("newcomer")).value;
-    assert.equal((await newcomer.workflows(flow).status()).counts.completed, ids.length);
-    const runs = cluster.node.workflows(flow);
-    const listed = await Array.fromAsync(runs.list("completed"), (it) => it.id);
-    assert.deepEqual(listed.sort(), ids.toSorted());
-    assert.equal(await runs.deleteMany({ state: "completed" }), ids.length);
-  });
+      const newcomer = (await cluster.add("newcomer")).value;
+      assert.equal((await newcomer.workflows(flow).status()).counts.completed, ids.length);
+      const runs = cluster.node.workflows(flow);
+      const listed = await Array.fromAsync(runs.list("completed"), (it) => it.id);
+      assert.deepEqual(listed.sort(), ids.toSorted());
+      assert.equal(await runs.deleteMany({ state: "completed" }), ids.length);
+    },
+  );
 }
 
 extendedScenario(
