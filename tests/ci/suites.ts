@@ -89,7 +89,10 @@ export const extendedTests: readonly string[] = [
   "tests/simulation/reshard/memory_test.ts",
   "tests/simulation/services/learned_test.ts",
   "tests/simulation/sessions/new_copy_test.ts",
+  "tests/simulation/shards/accepted_loss_test.ts",
   "tests/simulation/shards/copy_traffic_test.ts",
+  "tests/simulation/tables/schema_pairs_test.ts",
+  "tests/simulation/workflows/simulate_workflow_test.ts",
   "tests/simulation/queues/faults_test.ts",
   "tests/simulation/services/three_datacenters_test.ts",
   // templates_test.ts, and tests/simulation/spores/custom_exchange_test.ts
