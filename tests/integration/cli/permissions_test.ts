@@ -5,11 +5,10 @@
  */
 import assert from "node:assert/strict";
 import { serverTest } from "../../conformance/discovery.ts";
-import { runMycnet } from "../../harness/cluster_cli.ts";
 import { dnsmasqMissing, NameServer } from "../../harness/dnsmasq.ts";
 import { etcdMissing, EtcdServer } from "../../harness/etcd.ts";
 import { clusterTest } from "../../harness/leaks.ts";
-import { nodeArguments, rootPath, startDeno } from "../../harness/processes.ts";
+import { nodeArguments, rootPath, startDeno, startMycnet } from "../../harness/processes.ts";
 import {
   ask,
   logged,
@@ -23,9 +22,10 @@ type PermissionSet = Readonly<Record<string, readonly string[] | true>>;
 
 /** What the command line prints for a configuration. */
 async function printed(config: string): Promise<PermissionSet> {
-  const { code, stdout, stderr } = await runMycnet(["schema", "--permissions", "--config", config]);
-  assert.equal(code, 0, stderr.join("\n"));
-  return JSON.parse(stdout.join("\n"));
+  await using child = startMycnet(["schema", "--permissions", "--config", config]);
+  const { code } = await child.ended();
+  assert.equal(code, 0, child.stderr.join("\n"));
+  return JSON.parse(child.stdout.join("\n"));
 }
 
 /** A permission set as flags. */
@@ -71,10 +71,10 @@ clusterTest(
       plugins: { swim: {}, greeter: false, turns: { use: "round_robin" } },
     });
     await logged(b, "Reloaded the configuration");
-    const renewing = await runMycnet(
+    await using renewing = startMycnet(
       ["init", "--config", cluster.configPath("a"), "--nodes", "a:sclerotia", "--force"],
     );
-    assert.equal(renewing.code, 0);
+    assert.equal((await renewing.ended()).code, 0);
     await logged(a, "Loaded new credentials");
     for (const node of [a, b]) {
       assert.equal((await node.child.stop()).code, 0);
