@@ -1,7 +1,7 @@
 // What a page costs, and what it finds if sessions or shards change between its rounds.
 import assert from "node:assert/strict";
 import { anyOf } from "../../../mod.ts";
-import { copyQueries, indexHandlers } from "../../../plugins/data/sessions/indexes/server.ts";
+import { copyQueries } from "../../../plugins/data/sessions/indexes/server.ts";
 import { ShardCopy } from "../../../plugins/data/shards/store/copy/shard_copy.ts";
 import { RowCursor } from "../../../plugins/data/shards/store/lsm/block.ts";
 import { Random } from "../../../simulator/random.ts";
@@ -90,26 +90,24 @@ extendedScenario(
   },
 );
 
-scenario(
-  "large states are fetched in a second round, also without an offset",
-  once,
-  async (sim) => {
-    // No host has all shards, so each one sends its share.
-    const plugins = { "replication-log": { copies: 1 } };
-    const items = await Items.start(sim, "abc", item({ newest }, { shards: 6 }), plugins);
-    await fill(items, 60, (rank) => ({ rank, body: "x".repeat(10_000) }));
-    const page = () => items.index("newest", {}).page({ limit: 10 });
-    const first = await page();
-    assert.equal((await costOf(items, page)).states, 10);
-    assert.deepEqual(await page(), first);
-    let removing;
-    using _hold = wrap(indexHandlers, "fetchEntries", async (answer) => {
-      await (removing ??= items.session(keyOf(0)).remove());
-      return await answer();
-    });
-    assert.deepEqual(keysIn(await page()), keysOf(11).slice(1));
-  },
-);
+scenario("a page at an offset reads no state of what it skips", once, async (sim) => {
+  // No host has all shards, so each one sends a page.
+  const plugins = { "replication-log": { copies: 1 } };
+  const items = await Items.start(sim, "abc", item({ newest }, { shards: 6 }), plugins);
+  await fill(items, 1300, (rank) => ({ rank }));
+  const query = items.index("newest", {});
+  for (const offset of [1, 600, 1100, 1295, 1300]) {
+    for (const count of [false, true]) {
+      let page;
+      const { states } = await costOf(items, async () => {
+        page = await query.page({ offset, limit: 10, count });
+      });
+      assert.deepEqual(keysIn(page), keysOf(1300).slice(offset, offset + 10));
+      assert.equal(page.total, count ? 1300 : undefined);
+      assert.ok(states <= 10 * items.hosts.length, `${states} states at ${offset}`);
+    }
+  }
+});
 
 scenario("a page is whole after a change or a move between its rounds", once, async (sim) => {
   const items = await Items.start(sim, "abc", item({ byOwner }));

@@ -7,10 +7,6 @@
  *
  * A copy may also lag behind its log. A query waits only for the unapplied log entries that concern
  * it: those that change an index's status, an entry of the queried values, or a returned session.
- *
- * A copy with unapplied entries `hasSkipped`. Its `untilCurrent` takes a test for row keys, and
- * waits for the entries that write such a row. A _projection_ is the index as one version of the
- * code sees it.
  */
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import type { ConfirmedCopy, CopyReader } from "../../shards/reads/copy_reader.ts";
@@ -22,7 +18,7 @@ import { checkStatesFit } from "./readiness.ts";
 import { hasDiverged, readNewestVersion } from "./state_versions.ts";
 import { type EntriesInput, type HostPage, termsOf } from "./requests.ts";
 import { affectsReadiness, projectionMarks, rowsOfKind } from "./rows.ts";
-import { allPending, mayHaveTerm, type OpenQuery, type Part } from "./shard_queries.ts";
+import { mayHaveTerm, type OpenQuery, type Part } from "./shard_queries.ts";
 import { asStored } from "./spec.ts";
 import { TermGroups, TermHashes } from "./term_groups.ts";
 
@@ -79,29 +75,26 @@ export function onCopies(type: SessionType, copies: readonly ConfirmedCopy[]): O
     checkStatesFit(type, input);
     const hashes = new TermHashes(input);
     const parts = copies.map((it) => partOfCopy(type, it, input, hashes));
-    const untilCurrent = () =>
-      allPending(
-        copies,
-        (it, at) => it.hasSkipped ? it.untilCurrent(parts[at].groups.has) : undefined,
-      );
     return {
       parts,
-      untilCurrent,
-      untilSessionsCurrent: (page) => untilSessionsCurrent(copies, page),
-      confirmed: [],
+      async untilCurrent() {
+        const behind = copies.filter((it, at) => it.lacksChangeOf(parts[at].groups.has));
+        await Promise.all(behind.map((it) => it.catchUp()));
+      },
+      catchUpWith: (items) => catchUpWith(copies, items),
     };
   };
 }
 
-/** Returns a promise if a copy has yet to apply a change to one of a page's sessions. */
-function untilSessionsCurrent(
+async function catchUpWith(
   copies: readonly ConfirmedCopy[],
-  { items }: HostPage,
-): Promise<unknown> | undefined {
-  const behind = copies.filter((it) => it.hasSkipped);
-  if (behind.length === 0) return undefined;
+  items: HostPage["items"],
+): Promise<boolean> {
+  if (!copies.some((it) => it.hasSkipped)) return false;
   const rows = new Set(items.map(([_position, [key]]) => recordRow(key)));
-  return allPending(behind, (it) => it.untilCurrent((row) => rows.has(row)));
+  const behind = copies.filter((it) => it.lacksChangeOf((row) => rows.has(row)));
+  await Promise.all(behind.map((it) => it.catchUp()));
+  return behind.length > 0;
 }
 
 function partOfCopy(

@@ -7,7 +7,6 @@
  * queried value.
  */
 import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
-import type { LiveRow } from "../../shards/rows/row_order.ts";
 import { allPositions } from "./encoding.ts";
 import { mergeScans } from "./entry_merge.ts";
 import { isVisible } from "./projected_entries.ts";
@@ -18,9 +17,6 @@ import { isWhole } from "./term_groups.ts";
 
 /** The entries that a long scan reads in one step. */
 const stepEntries = 4096;
-
-type Positioned = Pick<Entry, "position">;
-type EntryRow = Pick<LiveRow, "key">;
 
 /** Reads the blocks at which some scans start, in the background. */
 export function prefetchScans(
@@ -35,24 +31,25 @@ export function prefetchScans(
 }
 
 /** Visits the entries of a scan in steps, until `visit` returns false. */
-export function walkScan(
+export async function walkScan(
   scan: Scan,
   step: QueryStep,
   visit: (entry: Entry) => boolean,
 ): Promise<void> {
-  return walk(scan, step, (rest) => mergeScans([rest]), visit);
-}
-
-/**
- * Like `walkScan`, but decodes a position only if it is read. `visit` must not keep its argument.
- */
-export function walkPositions(
-  scan: Scan,
-  step: QueryStep,
-  visit: (entry: Positioned) => boolean,
-): Promise<void> {
-  if (!hasOneRowEach(scan.part) || scan.part.groups.isInMemory) return walkScan(scan, step, visit);
-  return walk(scan, step, undecodedEntries, visit);
+  let rest = scan;
+  const walkSome = (): "paused" | "ended" => {
+    checkUnchanged(scan.part);
+    let count = 0;
+    for (const entry of mergeScans([rest])) {
+      if (!visit(entry)) break;
+      count++;
+      if (count < stepEntries) continue;
+      rest = scanAfter(rest, entry.position);
+      return "paused";
+    }
+    return "ended";
+  };
+  while (await step(walkSome) === "paused") await prefetchRest(rest);
 }
 
 /**
@@ -114,49 +111,6 @@ async function countRows(scan: Scan, step: QueryStep): Promise<number> {
     if (last === undefined) return total;
     rest = scanAfter(rest, positionOfEntry(last));
     await prefetchRest(rest);
-  }
-}
-
-async function walk<T extends Positioned>(
-  scan: Scan,
-  step: QueryStep,
-  read: (scan: Scan) => Iterable<T>,
-  visit: (entry: T) => boolean,
-): Promise<void> {
-  let rest = scan;
-  const walkSome = (): "paused" | "ended" => {
-    checkUnchanged(scan.part);
-    let count = 0;
-    for (const entry of read(rest)) {
-      if (!visit(entry)) break;
-      count++;
-      if (count < stepEntries) continue;
-      rest = scanAfter(rest, entry.position);
-      return "paused";
-    }
-    return "ended";
-  };
-  while (true) {
-    const state = await step(walkSome);
-    if (state === "ended") return;
-    await prefetchRest(rest);
-  }
-}
-
-/** Yields the same object for each entry, which decodes the position when that is read. */
-function undecodedEntries({ part, range, isBackward }: Scan): Iterable<Positioned> {
-  const entry = new UndecodedEntry();
-  return part.copy.scanKeys(rowsIn(part.groups.at(0), range), isBackward).map((row) => {
-    entry.row = row;
-    return entry;
-  });
-}
-
-class UndecodedEntry {
-  row: EntryRow = { key: "" };
-
-  get position(): string {
-    return positionOfEntry(this.row.key);
   }
 }
 

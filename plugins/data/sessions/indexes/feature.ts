@@ -37,7 +37,6 @@ export function indexesFeature(
       samples: queried,
       positions: queried,
       fetchEntries: queried,
-      resume: queried,
       changes: { access: "read" },
       claimants: { access: "read" },
       check: { access: "read", reads: "checked an index" },

@@ -8,9 +8,6 @@
  * Readers of the same query share it. A page is read only when a reader asks for a newer one than
  * the last, so a slow reader costs nothing and skips to the latest page.
  *
- * When a shard moves, its new primary knows no watches. The queries are then resumed: sent in
- * batches, with a digest of their pages. Only those whose pages differ are read again.
- *
  * A query has two counters. Its `version` rises whenever the page may have changed, and a page is
  * current while it has that version. `reads` numbers its reads, and is sent with each watch.
  */
@@ -18,7 +15,6 @@ import { sameBytes } from "@mycnet/protocols/bytes";
 import {
   backOff,
   Condition,
-  forEachConcurrently,
   hasTrait,
   type Host,
   indexLimits,
@@ -34,19 +30,11 @@ import { layoutId, layoutsOf } from "../../../shared/shards/layout.ts";
 import { inVersion } from "../requests/state_conversion.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import { encodedStateOf } from "../requests/states.ts";
-import { digestOf, fillPage, type MergedPage, mergePages } from "./pages.ts";
-import {
-  type IndexHosts,
-  type OpenHosts,
-  type PageInput,
-  type ResumedWatch,
-  resumedWatches,
-  type WatchInput,
-} from "./requests.ts";
+import { fillPage, mergePages } from "./pages.ts";
+import type { IndexHosts, OpenHosts, PageInput } from "./requests.ts";
 
-/** After a restore all pages are read again, which must leave room for other requests. */
+/** After a move or a restore many pages are read again, which must leave room for other requests. */
 const concurrentReads = 16;
-const concurrentResumes = 8;
 const retries = { initial: 20, cap: 1000, least: 0.5 };
 /**
  * The errors after which a first page is retried. A type is `not_found` until a host has started.
@@ -70,8 +58,6 @@ export interface LiveDependencies {
 interface VersionedPage {
   readonly version: number;
   readonly sessions: readonly ListedSession[];
-  /** The page before its states were converted. */
-  readonly stored: MergedPage;
 }
 
 /** What a query reads: the shard of its partition, or all shards. */
@@ -107,8 +93,6 @@ interface Feed {
   readonly closed: AbortController;
   /** The queries that the host may know. */
   readonly queries: Set<number>;
-  /** The shards for which it may watch them. */
-  readonly shards: Set<number>;
   /** The queries that have ended since the last poll. */
   readonly ended: number[];
   /** The host's id of this feed. It changes if the host has forgotten the feed. */
@@ -123,8 +107,6 @@ export class LiveQueries {
   readonly #feeds = new Map<string, Feed>();
   /** Limits concurrent reads for each index and source, so that one that hangs delays no other. */
   readonly #turns = new Map<string, Semaphore>();
-  /** For each source that is being resumed: the shards whose primaries may not know its queries. */
-  readonly #unwatched = new Map<Source, Set<number>>();
   #lastId = 0;
   #readers = 0;
   /** The subscription to changes of the shards' primaries. */
@@ -272,9 +254,10 @@ export class LiveQueries {
     const readNumber = query.reads;
     const feeds = new Map<readonly number[], Feed>();
     const answers = await hosts.askHosts(hosts.shardsOf(partition), "page", (shards, node) => {
-      const feed = this.#feedOf(node, shards);
+      const feed = this.#feedOf(node);
       feeds.set(shards, feed);
-      return { ...query.input, watch: addWatch(feed, id, readNumber) };
+      feed.queries.add(id);
+      return { ...query.input, watch: { feed: feed.id, id, read: readNumber } };
     });
     for (const { shards, result } of answers) {
       this.#noteInstance(feeds.get(shards)!, result.instance!);
@@ -282,12 +265,10 @@ export class LiveQueries {
     const first = mergePages(answers.map((it) => it.result), query.input);
     const stored = await fillPage(hosts, query.input, first);
     const sessions = await inVersion(hosts, query.input.stateVersion, stored.sessions);
-    query.page = { version, sessions, stored };
+    query.page = { version, sessions };
   }
 
-  /**
-   * Resumes queries when a shard gets a new primary. The old one may be down, and unable to say so.
-   */
+  /** A shard's new primary knows no watches, and the old one may be down and unable to say so. */
   #followPlacement({ all: shards, layout }: IndexHosts): Disposable {
     const routes = this.#dependencies.routes();
     const owners = () => shards.map((it) => `${routes.owner(it)} ${routes.term(it)?.epoch}`);
@@ -295,7 +276,7 @@ export class LiveQueries {
     return routes.onChange(() => {
       if (layoutId(layoutsOf(routes).layout) !== layout) return this.#startOver();
       const current = owners();
-      this.#resume(shards.filter((_, at) => current[at] !== known[at]));
+      this.#markMoved(shards.filter((_, at) => current[at] !== known[at]));
       known = current;
     });
   }
@@ -309,59 +290,12 @@ export class LiveQueries {
     this.#markChanged(this.#byId.keys());
   }
 
-  /**
-   * Has the primaries of some shards watch their queries again. Each source is resumed by itself,
-   * so a shard that is down delays only the queries that read it.
-   */
-  #resume(shards: readonly number[]): void {
+  /** Has the queries of some shards read again, which registers them with the new primaries. */
+  #markMoved(shards: readonly number[]): void {
     if (shards.length === 0) return;
-    const sources = new Set(this.#byId.values().map((it) => it.source));
-    if (sources.has("all")) this.#markUnwatched("all", shards);
-    for (const shard of shards.filter((it) => sources.has(it))) this.#markUnwatched(shard, [shard]);
-  }
-
-  #markUnwatched(source: Source, shards: readonly number[]): void {
-    const isResuming = this.#unwatched.has(source);
-    const unwatched = this.#unwatched.getOrInsert(source, new Set());
-    for (const shard of shards) unwatched.add(shard);
-    if (!isResuming) void withoutCallContext(() => this.#resumeSource(source, unwatched));
-  }
-
-  async #resumeSource(source: Source, unwatched: Set<number>): Promise<void> {
-    while (unwatched.size > 0) {
-      const shards = [...unwatched];
-      unwatched.clear();
-      const queries = [...this.#byId.values()].filter((it) => it.source === source);
-      // The pages that change most are the most likely to have changed during the move.
-      queries.sort((a, b) => b.reads - a.reads);
-      const batches = Map.groupBy(queries, (_, at) => Math.floor(at / resumedWatches)).values();
-      // If a batch fails, its queries are read again, and those reads report any lasting error.
-      const resume = (batch: LiveQuery[]) =>
-        this.#resumeBatch(shards, batch).catch(() => this.#markChanged(batch.map((it) => it.id)));
-      await forEachConcurrently(batches, concurrentResumes, resume);
-    }
-    this.#unwatched.delete(source);
-  }
-
-  async #resumeBatch(moved: readonly number[], batch: readonly LiveQuery[]): Promise<void> {
-    const hosts = await this.#dependencies.open({});
-    const isCurrent = (it: LiveQuery): boolean => it.page?.version === it.version;
-    // A read that is under way may have asked the previous primary.
-    this.#markChanged(batch.filter((it) => !isCurrent(it)).map((it) => it.id));
-    const current = batch.filter(isCurrent);
-    if (current.length === 0) return;
-    const feeds = new Map<readonly number[], Feed>();
-    const answers = await hosts.askHosts(moved, "resume", (shards, node) => {
-      const stillRead = current.filter((it) => it.readers > 0);
-      if (stillRead.length === 0) throw new MycnetError("cancelled", "the live queries have ended");
-      const feed = this.#feedOf(node, shards);
-      feeds.set(shards, feed);
-      return { watches: stillRead.map((it) => resumedWatch(it, feed, hosts, shards)) };
-    });
-    for (const { shards, result } of answers) {
-      this.#noteInstance(feeds.get(shards)!, result.instance);
-      this.#markChanged(result.changed);
-    }
+    const sources = new Set<Source | undefined>(["all", ...shards]);
+    const moved = this.#byId.values().filter((it) => sources.has(it.source));
+    this.#markChanged(moved.map((it) => it.id));
   }
 
   #markChanged(ids: Iterable<number>): void {
@@ -373,18 +307,15 @@ export class LiveQueries {
     }
   }
 
-  #feedOf(node: string, shards: readonly number[]): Feed {
-    const feed = this.#feeds.getOrInsertComputed(node, () => ({
+  #feedOf(node: string): Feed {
+    return this.#feeds.getOrInsertComputed(node, () => ({
       id: this.#dependencies.host.id(),
       node,
       closed: new AbortController(),
       queries: new Set(),
-      shards: new Set(),
       ended: [],
       instance: undefined,
     }));
-    for (const shard of shards) feed.shards.add(shard);
-    return feed;
   }
 
   /**
@@ -408,16 +339,16 @@ export class LiveQueries {
       // A plain list has only the ids of changed queries.
       const { changed, moved } = Array.isArray(notices) ? { changed: notices, moved: [] } : notices;
       this.#markChanged(changed);
-      this.#resume(moved);
+      this.#markMoved(moved);
     }
   }
 
-  /** Ends a feed. Its notices may have been lost, so the queries of its shards are resumed. */
+  /** Ends a feed. Its notices may have been lost, so its queries are read again. */
   #close(feed: Feed): void {
     if (feed.closed.signal.aborted) return;
     feed.closed.abort();
     this.#feeds.delete(feed.node);
-    this.#resume([...feed.shards]);
+    this.#markChanged(feed.queries);
     // If this fails, the host forgets the feed once it is no longer polled.
     withoutCallContext(() => this.#sendEnd(feed)).catch(() => {});
   }
@@ -427,23 +358,6 @@ export class LiveQueries {
     const hosts = await this.#dependencies.open({});
     await hosts.askNode(node, "changes", { feed: id, instance, ended: [], isLast: true });
   }
-}
-
-function addWatch(feed: Feed, id: number, read: number): WatchInput {
-  feed.queries.add(id);
-  return { feed: feed.id, id, read };
-}
-
-function resumedWatch(
-  { id, input, reads, page }: LiveQuery,
-  feed: Feed,
-  hosts: IndexHosts,
-  shards: readonly number[],
-): ResumedWatch {
-  const { sessions, next } = page!.stored;
-  const own = sessions.filter(([key]) => shards.includes(hosts.shardOf(key)));
-  const watch = addWatch(feed, id, reads);
-  return { ...input, watch, count: own.length, digest: digestOf(own), last: next ?? null };
 }
 
 function haveSameStates(a: readonly ListedSession[], b: readonly ListedSession[]): boolean {

@@ -10,9 +10,8 @@
  *   watches.
  * - A claim records, in the shard that a unique term hashes to, that some shard may have that term.
  *
- * A request's `signature` identifies an index by its definition. A _round_ has two meanings: for a
- * query, one of its successive requests; for a unique index, a pass in which all shards store their
- * claims (`startRound`, `endRound`).
+ * A request's `signature` identifies an index by its definition. A _round_ is a pass in which all
+ * shards store the claims of a unique index (`startRound`, `endRound`).
  */
 import { shardOfKey } from "@mycnet/protocols/replication/keys";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
@@ -26,6 +25,7 @@ import type {
 } from "../../shards/requests/type_shards.ts";
 import type { ShardIndex } from "./catalog.ts";
 import type { RangeTuple } from "./encoding.ts";
+import type { HostSamples, SamplesInput } from "./sampled_offsets.ts";
 import type { IndexSpec, StateLevel } from "./spec.ts";
 
 /** The longest wait of a feed's poll, in ms. */
@@ -46,17 +46,12 @@ export interface EntriesInput extends StateLevel {
   readonly partition?: string | undefined;
 }
 
-/** The epoch of each shard's primary that has confirmed an earlier round of the same query. */
-export type Confirmed = readonly (readonly [shard: number, epoch: number])[];
-
 /** A request for entries in order. */
 export interface ScanInput extends EntriesInput {
   readonly isBackward: boolean;
   readonly limit: number;
   /** Asks for the `total` of this range too. */
   readonly counted?: RangeTuple | undefined;
-  /** These primaries need not confirm again that they are current. */
-  readonly confirmed?: Confirmed | undefined;
 }
 
 /** What a host adds to its answer to a {@linkcode ScanInput}. */
@@ -66,39 +61,16 @@ export interface ScanResult {
 
 /** A request for the positions of the first entries. */
 export interface PositionsInput extends ScanInput {
-  /** For some shards, the position after which they start. */
-  readonly starts: readonly (readonly [shard: number, position: string])[];
+  /** For some shards, the position after which they start. Only release 10 sends it. */
+  readonly starts?: readonly (readonly [shard: number, position: string])[];
 }
 
 /** The first entries of a host's shards, each with the number of its term in the request. */
 export interface HostPositions extends ScanResult {
   readonly items: readonly (readonly [position: string, term: number])[];
   readonly hasMore: boolean;
-  readonly confirmed: Confirmed;
-}
-
-/** A request for every `stride`-th position of each shard, up to `limit` of them. */
-export interface SamplesInput extends ScanInput {
-  readonly stride: number;
-}
-
-/** The samples of one shard. */
-export interface ShardSamples {
-  readonly shard: number;
-  readonly positions: readonly string[];
-  /** The number of its entries, if they have all been read. */
-  readonly count: number | undefined;
-}
-
-/** The samples of a host's shards. */
-export interface HostSamples extends ScanResult {
-  readonly samples: readonly ShardSamples[];
-  readonly confirmed: Confirmed;
-}
-
-/** A request for the sessions of entries that an earlier round has found. */
-export interface FetchInput extends PageInput {
-  readonly entries: readonly (readonly [shard: number, position: string, term: string])[];
+  /** Always empty. Release 10 needs the field. */
+  readonly confirmed: readonly [];
 }
 
 /** A request for a page. */
@@ -119,26 +91,7 @@ export interface WatchInput {
   readonly read: number;
 }
 
-/** The most watches of one `resume` request. */
-export const resumedWatches = 256;
-
-/**
- * A live query for a shard's new primary, with the sessions that its page has from the named
- * shards.
- */
-export interface ResumedWatch extends PageInput {
-  readonly watch: WatchInput;
-  /** The number of those sessions, and their `digestOf`. */
-  readonly count: number;
-  readonly digest: string;
-  /** The position at which the whole page ends, if other sessions follow. */
-  readonly last: string | null;
-}
-
-/**
- * The ids of the watches to read again, and the shards that have moved, whose watches must be
- * resumed.
- */
+/** The ids of the watches to read again, and the shards that the host no longer leads. */
 export interface Notices {
   readonly changed: number[];
   readonly moved: number[];
@@ -235,18 +188,17 @@ export interface CheckStep {
 export interface IndexQueries {
   page(input: PageInput): HostPage;
   count(input: EntriesInput): number;
-  samples(input: SamplesInput): HostSamples;
   positions(input: PositionsInput): HostPositions;
-  /** Returns null if one of the entries is gone. */
-  fetchEntries(input: FetchInput): HostPage | null;
+  /** Only release 10 sends it. */
+  samples(input: SamplesInput): HostSamples;
+  /** Only release 10 sends it. Null makes that caller ask for the `page` after what it skipped. */
+  fetchEntries(input: ScanInput): null;
 }
 
 /** The requests that need the permission to read sessions, by name. */
 export interface IndexReads extends IndexQueries {
   /** Polls a feed. Returns the ids of the watches to read again, or null for an unknown feed. */
   changes(input: ChangesInput): number[] | Notices | null;
-  /** Registers watches of one feed, and returns the ids of those to read again. */
-  resume(input: { watches: readonly ResumedWatch[] }): { instance: string; changed: number[] };
   /**
    * Returns the shards that may have each unique term, or null if that is not known yet.
    * @param input with a `level` and the caller's `IndexHosts.losses`, the result is `"none"` if it

@@ -3,14 +3,7 @@
  *
  * A query runs in steps, between which calls change the shards and the disk is read. A page must
  * still be consistent, so its last step checks that the entries it has found are unchanged, or
- * finds them again, and reads their sessions.
- *
- * A part is one shard's share of a query. A term is a queried value, and a position an entry's sort
- * key.
- *
- * `step` runs a function synchronously, so no shard changes during it. Two checks are easily
- * confused: `checkUnchanged` throws if a part can no longer be queried, while `appliedOf` tells
- * whether its shard has had any write since an earlier step.
+ * finds them again, and reads their sessions. A step is synchronous, so no shard changes during it.
  */
 import { recordRow, viewRecord } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
@@ -20,19 +13,15 @@ import { byOrder } from "../../shards/rows/row_order.ts";
 import { isParked } from "../../shards/rows/stored_timers.ts";
 import { rangeFromTuple, type RangeTuple } from "./encoding.ts";
 import { mergeScans } from "./entry_merge.ts";
-import { countScan, isPresent, prefetchScans, walkPositions, walkScan } from "./entry_scans.ts";
+import { countScan, isPresent, prefetchScans, walkScan } from "./entry_scans.ts";
 import { cutState } from "./fields.ts";
 import type {
   EntriesInput,
-  FetchInput,
   HostPage,
   HostPositions,
-  HostSamples,
   PageInput,
   PositionsInput,
-  SamplesInput,
   ScanInput,
-  ShardSamples,
 } from "./requests.ts";
 import { sessionIn } from "./rows.ts";
 import { type Entry, type Scan, scanAfter } from "./scan.ts";
@@ -49,8 +38,6 @@ const maxPrefetched = 64;
  */
 const maxStepGroups = 32_768;
 
-type Place = Pick<Entry, "part" | "position">;
-
 /** The first entries of some shards. */
 interface FirstEntries {
   readonly entries: readonly Entry[];
@@ -58,17 +45,6 @@ interface FirstEntries {
   /** Set if the scans have counted all entries on their way. */
   readonly total?: number | undefined;
 }
-
-/** The first merge of a page. It is final if neither the shards nor the disk have to be awaited. */
-type ReadAhead =
-  | { readonly kind: "final"; readonly page: HostPage }
-  | {
-    readonly kind: "tentative";
-    readonly first: FirstEntries;
-    readonly prefetching: Promise<unknown> | undefined;
-    /** `appliedOf` each part, at the time of the merge. */
-    readonly applied: readonly number[];
-  };
 
 /** Returns the first sessions of some shards. */
 export async function readPage(
@@ -79,17 +55,24 @@ export async function readPage(
   const query = open(input);
   const { parts } = query;
   const scans = scansOf(parts, input);
-  // On a copy that lags, the page is read again until its sessions are current.
-  let caughtUp = query.untilCurrent();
-  let page: HostPage;
-  do {
-    page = isQuickToMerge(scans, input)
-      ? await pageInOneStep(scans, caughtUp, input, step)
-      : await pageOfTerms(scans, caughtUp, input, step);
-    caughtUp = query.untilSessionsCurrent?.(page);
-  } while (caughtUp !== undefined);
-  if (input.counted === undefined || page.total !== undefined) return page;
-  return { ...page, total: await countIn(parts, input.counted, step) };
+  await query.untilCurrent();
+  while (true) {
+    const applied = parts.map((it) => it.copy.applied);
+    const first = await findFirst(scans, input, step);
+    await prefetchSessions(first.entries);
+    const { items, hasMore } = await step(() => {
+      parts.forEach(checkUnchanged);
+      const hasNoWrite = parts.every((it, at) => it.copy.applied === applied[at]);
+      // A slow merge would block calls, so it is repeated only if one of its entries is gone.
+      const isValid = hasNoWrite ||
+        (!isQuickToMerge(scans, input) && first.entries.every(isPresent));
+      return pageOf(isValid ? first : mergeFirst(scans, input.limit), input);
+    });
+    // A copy that lags reads the page again, once it has the last changes of these sessions.
+    if (await query.catchUpWith?.(items)) continue;
+    const total = first.total ?? (input.counted && await countIn(parts, input.counted, step));
+    return total === undefined ? { items, hasMore } : { items, hasMore, total };
+  }
 }
 
 /** Counts the entries of some shards. */
@@ -99,9 +82,8 @@ export async function countEntries(
   step: QueryStep,
 ): Promise<number> {
   const { parts, untilCurrent } = open(input);
-  const scans = scansOf(parts, { range: input.range, isBackward: false });
-  await Promise.all([prefetchScans(scans, step), untilCurrent()]);
-  return await countScans(scans, step);
+  await untilCurrent();
+  return await countIn(parts, input.range, step);
 }
 
 /** Returns the positions of the first entries of some shards. */
@@ -110,67 +92,31 @@ export async function readPositions(
   input: PositionsInput,
   step: QueryStep,
 ): Promise<HostPositions> {
-  const { parts, untilCurrent, confirmed } = open(input);
+  const { parts, untilCurrent } = open(input);
   const starts = new Map(input.starts);
   const scans = scansOf(parts, input).map((scan) => {
     const start = starts.get(scan.part.shard);
     return start === undefined ? scan : scanAfter(scan, start);
   });
-  await Promise.all([prefetchScans(scans, step), untilCurrent()]);
-  const first = isQuickToMerge(scans, input)
-    ? await step(() => mergeFirst(scans, input.limit))
-    : await collectFirst(scans, input, step);
+  await untilCurrent();
+  const first = await findFirst(scans, input, step);
   return {
     items: first.entries.map((it) => [it.position, it.term]),
     hasMore: first.hasMore,
     total: first.total ?? (input.counted && await countIn(parts, input.counted, step)),
-    confirmed,
+    confirmed: [],
   };
 }
 
-/** Returns every `stride`-th position of each shard. */
-export async function readSamples(
-  open: OpenQuery,
-  input: SamplesInput,
+/** Finds the first entries within one step, unless the query has many terms to read from disk. */
+async function findFirst(
+  scans: readonly Scan[],
+  input: ScanInput,
   step: QueryStep,
-): Promise<HostSamples> {
-  const { parts, untilCurrent, confirmed } = open(input);
-  const scans = scansOf(parts, input);
-  await Promise.all([prefetchScans(scans, step), untilCurrent()]);
-  const samples: ShardSamples[] = [];
-  for (const scan of scans) samples.push(await sampleScan(scan, input, step));
-  if (input.counted === undefined) return { samples, confirmed };
-  let total = 0;
-  for (const [at, { count }] of samples.entries()) {
-    const known = countsOwnRange(input) ? count : undefined;
-    total += known ?? await countIn([parts[at]], input.counted, step);
-  }
-  return { samples, confirmed, total };
-}
-
-/** Returns the sessions of some entries, or null if one of those is gone. */
-export async function fetchEntries(
-  open: OpenQuery,
-  input: FetchInput,
-  step: QueryStep,
-): Promise<HostPage | null> {
-  const terms = [...new Set(input.entries.map(([_shard, _position, term]) => term))];
-  const query = open({ ...input, terms });
-  const parts = new Map(query.parts.map((it) => [it.shard, it]));
-  const entries = input.entries.map(([shard, position, term]) => (
-    { part: parts.get(shard)!, position, term: terms.indexOf(term) }
-  ));
-  let caughtUp = query.untilCurrent();
-  let page: HostPage | null;
-  do {
-    await Promise.all([prefetchSessions(entries), caughtUp]);
-    page = await step(() => {
-      for (const part of parts.values()) checkUnchanged(part);
-      return entries.every(isPresent) ? pageOf(entries, false, input) : null;
-    });
-    caughtUp = page === null ? undefined : query.untilSessionsCurrent?.(page);
-  } while (caughtUp !== undefined);
-  return page;
+): Promise<FirstEntries> {
+  await prefetchScans(scans, step);
+  if (!isQuickToMerge(scans, input)) return await collectFirst(scans, input, step);
+  return await step(() => mergeFirst(scans, input.limit));
 }
 
 /** True if the first entries of all shards can be found within one step. */
@@ -178,65 +124,6 @@ function isQuickToMerge(scans: readonly Scan[], { terms }: ScanInput): boolean {
   if (terms === undefined) return true;
   return terms.length * scans.length <= maxStepGroups &&
     scans.every((it) => it.part.groups.isInMemory);
-}
-
-/**
- * Reads a page whose entries can be merged in one step. It reads ahead while `caughtUp` is pending,
- * and merges again only if a shard has changed meanwhile.
- * @param caughtUp resolves once the shards have every change that was answered before the query.
- */
-async function pageInOneStep(
-  scans: readonly Scan[],
-  caughtUp: Promise<unknown> | undefined,
-  input: PageInput,
-  step: QueryStep,
-): Promise<HostPage> {
-  const parts = scans.map((it) => it.part);
-  const readAhead = async () => {
-    if (input.terms === undefined) await prefetchScans(scans, step);
-    return await step((): ReadAhead => {
-      const first = mergeFirst(scans, input.limit);
-      const prefetching = prefetchSessions(first.entries);
-      if (caughtUp === undefined && prefetching === undefined) {
-        return { kind: "final", page: pageOf(first.entries, first.hasMore, input) };
-      }
-      return { kind: "tentative", first, prefetching, applied: parts.map(appliedOf) };
-    });
-  };
-  const [ahead] = await Promise.all([readAhead(), caughtUp]);
-  if (ahead.kind === "final") return ahead.page;
-  await ahead.prefetching;
-  return await step(() => {
-    parts.forEach(checkUnchanged);
-    const hasNoWrite = parts.every((it, at) => appliedOf(it) === ahead.applied[at]);
-    const { entries, hasMore } = hasNoWrite ? ahead.first : mergeFirst(scans, input.limit);
-    return pageOf(entries, hasMore, input);
-  });
-}
-
-/**
- * Reads a page of many terms. That takes long, so it is repeated only if one of its entries is
- * gone.
- */
-async function pageOfTerms(
-  scans: readonly Scan[],
-  caughtUp: Promise<unknown> | undefined,
-  input: PageInput,
-  step: QueryStep,
-): Promise<HostPage> {
-  const parts = scans.map((it) => it.part);
-  await Promise.all([caughtUp, prefetchScans(scans, step)]);
-  const applied = new Map(parts.map((it) => [it, appliedOf(it)]));
-  const first = await collectFirst(scans, input, step);
-  await prefetchSessions(first.entries);
-  return await step(() => {
-    parts.forEach(checkUnchanged);
-    const isCurrent = first.entries.every((it) =>
-      appliedOf(it.part) === applied.get(it.part) || isPresent(it)
-    );
-    const { entries, hasMore } = isCurrent ? first : mergeFirst(scans, input.limit);
-    return { ...pageOf(entries, hasMore, input), total: first.total };
-  });
 }
 
 /** Merges the shards within one step. */
@@ -273,33 +160,14 @@ async function collectFirst(
   return { entries, hasMore: total > limit, total: isCounting ? total : undefined };
 }
 
-async function sampleScan(
-  scan: Scan,
-  { stride, limit }: SamplesInput,
-  step: QueryStep,
-): Promise<ShardSamples> {
-  const { shard } = scan.part;
-  const positions: string[] = [];
-  let count = 0;
-  await walkPositions(scan, step, (entry) => {
-    count++;
-    if (count % stride === 0) positions.push(entry.position);
-    return positions.length < limit;
-  });
-  return { shard, positions, count: positions.length < limit ? count : undefined };
-}
-
-async function countIn(
+/** Counts the entries of some shards in a range. */
+export async function countIn(
   parts: readonly Part[],
   range: RangeTuple,
   step: QueryStep,
 ): Promise<number> {
   const scans = scansOf(parts, { range, isBackward: false });
   await prefetchScans(scans, step);
-  return await countScans(scans, step);
-}
-
-async function countScans(scans: readonly Scan[], step: QueryStep): Promise<number> {
   let total = 0;
   for (const scan of scans) total += await countScan(scan, step);
   return total;
@@ -312,17 +180,16 @@ function countsOwnRange({ range: [after, before], counted }: ScanInput): boolean
   return countedAfter === after && countedBefore === before;
 }
 
-function scansOf(parts: readonly Part[], input: Pick<ScanInput, "range" | "isBackward">): Scan[] {
+/** Returns the scan of each part. */
+export function scansOf(
+  parts: readonly Part[],
+  input: Pick<ScanInput, "range" | "isBackward">,
+): Scan[] {
   const range = rangeFromTuple(input.range);
   return parts.map((part) => ({ part, range, isBackward: input.isBackward }));
 }
 
-/** Returns how far a part's copy has applied its log. The same number means the same entries. */
-function appliedOf(part: Part): number {
-  return part.copy.applied;
-}
-
-function prefetchSessions(entries: readonly Place[]): Promise<unknown> | undefined {
+function prefetchSessions(entries: readonly Entry[]): Promise<unknown> | undefined {
   return allPending(
     entries.slice(0, maxPrefetched),
     (it) => it.part.copy.prefetch(recordRow(sessionIn(it.position))),
@@ -330,7 +197,7 @@ function prefetchSessions(entries: readonly Place[]): Promise<unknown> | undefin
 }
 
 /** Reads the sessions of some entries, up to `pageBytes`. */
-function pageOf(entries: readonly Place[], hasMore: boolean, input: PageInput): HostPage {
+function pageOf({ entries, hasMore }: FirstEntries, input: PageInput): HostPage {
   const items: HostPage["items"][number][] = [];
   let bytes = 0;
   for (const entry of entries) {
@@ -343,7 +210,7 @@ function pageOf(entries: readonly Place[], hasMore: boolean, input: PageInput): 
   return { items, hasMore };
 }
 
-function listedSession({ part, position }: Place, input: PageInput): ListedSession {
+function listedSession({ part, position }: Entry, input: PageInput): ListedSession {
   const { type, copy } = part;
   const { name, fields } = input;
   const key = sessionIn(position);

@@ -6,7 +6,7 @@
  * value, are in an interval tree by their ranges.
  *
  * Each node collects the notices of all its watches with one long poll, its _feed_. A feed that is
- * not polled is forgotten, and its node then resumes its watches (resumed_watches.ts).
+ * not polled is forgotten, and its node then reads its pages again.
  */
 import { type Host, indexLimits, MycnetError, type Timer } from "../../../../core/mod.ts";
 import { sortable } from "../../shards/rows/row_order.ts";

@@ -32,7 +32,7 @@ export interface RequestRule {
   /**
    * For a read from any copy: selects the rows whose acknowledged changes the copy must have
    * applied before the handler starts. For other rows, the handler calls
-   * `ConfirmedCopy.untilCurrent`. Default: all rows.
+   * `ConfirmedCopy.catchUp`. Default: all rows.
    */
   readonly waitsFor?: RowFilter;
   /** True if it changes nothing when its input has `dryRun`. */

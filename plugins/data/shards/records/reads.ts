@@ -89,11 +89,11 @@ function copySource(type: ShardType, confirmed: ConfirmedCopy): RecordSource {
   return {
     type,
     copy: reader.copy,
-    untilCurrent(prefix, isFirst) {
+    async untilCurrent(prefix, isFirst) {
       confirmed.check();
       // A prepared transaction may be answered already. Only the primary can wait for its outcome.
       if (isFirst && reader.prepared.length > 0) throw reader.decline();
-      return confirmed.untilCurrent((row) => row.startsWith(prefix));
+      if (confirmed.lacksChangeOf((row) => row.startsWith(prefix))) await confirmed.catchUp();
     },
     check: () => confirmed.check(),
     migrate: () => Promise.reject(reader.decline()),

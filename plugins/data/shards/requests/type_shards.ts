@@ -80,8 +80,6 @@ export interface HostAsker<Requests> {
     request: R,
     input: RequestInput<Requests[R]>,
   ): Promise<HostAnswer<RequestAnswer<Requests[R]>> | undefined>;
-  /** True if `readHosts` would try one host for these shards now. */
-  areOnOneHost(shards: readonly number[]): boolean;
   /** Asks one host, once. The request names no shard. */
   askNode<R extends keyof Requests>(
     node: string,
