@@ -70,6 +70,7 @@ export const extendedTests: readonly string[] = [
   "tests/upgrade/accepted_loss_test.ts",
   "tests/upgrade/finalize_test.ts",
   "tests/upgrade/guest_state_test.ts",
+  "tests/upgrade/index_pages_test.ts",
   "tests/upgrade/leave_test.ts",
   "tests/upgrade/local_reads_test.ts",
   "tests/upgrade/pipelining_test.ts",
