@@ -9,8 +9,13 @@
 
 const { charCodeAt } = String.prototype;
 const maxShortBytes = 200;
-/** A reused array for each length, so that a short ASCII string is decoded without garbage. */
-const shortUnits: (number[] | undefined)[] = Array.from({ length: maxShortBytes + 1 });
+/** A reused array for each length, so that a short string is decoded without garbage. */
+const shortUnits: (number[] | undefined)[] = Array.from({ length: 2 * maxShortBytes + 1 });
+/** The code units that a byte adds to a string. */
+const unitsOfByte = Uint8Array.from({ length: 256 }, (_, byte) => {
+  if (isContinuation(byte)) return 0;
+  return byte >= 0xf0 ? 2 : 1;
+});
 
 /** Returns the UTF-8 length of `text`, in bytes. */
 export function utf8Length(text: string): number {
@@ -80,44 +85,74 @@ export function encodeUtf8(text: string): Uint8Array<ArrayBuffer> {
  * @throws {TypeError} if they are not well-formed UTF-8.
  */
 export function decodeUtf8(bytes: Uint8Array, start = 0, end: number = bytes.length): string {
-  const length = end - start;
-  if (!(length >= 0 && length <= maxShortBytes && end <= bytes.length)) {
-    return decodeAny(bytes, start, end);
+  if (end > bytes.length) throw malformed();
+  if (end - start <= maxShortBytes) {
+    return decodeAscii(bytes, start, end) ?? decodeShort(bytes, start, end);
   }
-  const units = shortUnits[length] ??= Array.from({ length }, () => 0);
-  let all = 0;
-  for (let at = 0; at < length; at++) all |= units[at] = bytes[start + at]!;
-  return all < 0x80 ? String.fromCharCode.apply(null, units) : decodeAny(bytes, start, end);
+  // Chunks keep the argument list of fromCharCode short.
+  let text = "";
+  let at = start;
+  while (at < end) {
+    let chunkEnd = Math.min(at + maxShortBytes, end);
+    // A chunk ends before the first byte of a sequence, which has up to three more.
+    for (let i = 0; i < 3 && chunkEnd < end && isContinuation(bytes[chunkEnd]!); i++) chunkEnd--;
+    text += decodeShort(bytes, at, chunkEnd);
+    at = chunkEnd;
+  }
+  return text;
 }
 
-function decodeAny(bytes: Uint8Array, start: number, end: number): string {
-  let text = "";
-  // Chunks keep the argument list of fromCharCode short and the rope shallow.
-  const units: number[] = [];
+/** Returns a short text, or undefined if it is not ASCII. */
+function decodeAscii(bytes: Uint8Array, start: number, end: number): string | undefined {
+  const length = end - start;
+  if (length <= 0) return "";
+  const units = shortUnits[length] ??= Array.from({ length }, () => 0);
+  for (let at = 0; at < length; at++) {
+    const byte = bytes[start + at]!;
+    if (byte >= 0x80) return undefined;
+    units[at] = byte;
+  }
+  return String.fromCharCode.apply(null, units);
+}
+
+function decodeShort(bytes: Uint8Array, start: number, end: number): string {
+  let length = 0;
+  for (let at = start; at < end; at++) length += unitsOfByte[bytes[at]!]!;
+  const units = shortUnits[length] ??= Array.from({ length }, () => 0);
+  let count = 0;
   let at = start;
   while (at < end) {
     const first = bytes[at++]!;
-    if (first < 0x80) units.push(first);
-    else {
-      const size = first >= 0xf0 ? 3 : first >= 0xe0 ? 2 : 1;
-      if (first < 0xc2 || first > 0xf4 || at + size > end) throw malformed();
-      let point = first & (0x3f >> size);
-      for (let i = 0; i < size; i++) {
-        const next = bytes[at++]!;
-        if ((next & 0xc0) !== 0x80) throw malformed();
-        point = point << 6 | next & 0x3f;
-      }
-      if (size === 2 && (point < 0x800 || isSurrogate(point))) throw malformed();
-      if (size === 3 && (point < 0x10000 || point > 0x10ffff)) throw malformed();
-      if (point < 0x10000) units.push(point);
-      else units.push(0xd800 | (point - 0x10000) >> 10, 0xdc00 | (point - 0x10000) & 0x3ff);
+    if (first < 0x80) {
+      units[count++] = first;
+      continue;
     }
-    if (units.length >= 1024) {
-      text += String.fromCharCode.apply(null, units);
-      units.length = 0;
+    if (first < 0xc2 || at >= end || !isContinuation(bytes[at]!)) throw malformed();
+    if (first < 0xe0) {
+      units[count++] = (first & 0x1f) << 6 | bytes[at++]! & 0x3f;
+      continue;
+    }
+    const size = first >= 0xf0 ? 3 : 2;
+    if (first > 0xf4 || at + size > end) throw malformed();
+    let point = first & (0x3f >> size);
+    for (let i = 0; i < size; i++) {
+      const next = bytes[at++]!;
+      if (!isContinuation(next)) throw malformed();
+      point = point << 6 | next & 0x3f;
+    }
+    if (size === 2 && (point < 0x800 || isSurrogate(point))) throw malformed();
+    if (size === 3 && (point < 0x10000 || point > 0x10ffff)) throw malformed();
+    if (size === 2) units[count++] = point;
+    else {
+      units[count++] = 0xd800 | (point - 0x10000) >> 10;
+      units[count++] = 0xdc00 | (point - 0x10000) & 0x3ff;
     }
   }
-  return text + String.fromCharCode.apply(null, units);
+  return String.fromCharCode.apply(null, units);
+}
+
+function isContinuation(byte: number): boolean {
+  return (byte & 0xc0) === 0x80;
 }
 
 function isSurrogate(unit: number): boolean {

@@ -25,6 +25,12 @@ export class CodecError extends Error {
   }
 }
 
+/** Thrown for a value whose encoding was stopped for its size. */
+export class TooLargeError extends CodecError {
+  /** The code of the runtime's errors for a limit of size. */
+  readonly code = "too_large";
+}
+
 /** The extension types, by the value that they hold. */
 export const types = { undefined: 0, map: 1, set: 2, bigint: 3, error: 4, timestamp: -1 } as const;
 /** The extension types whose payload is MessagePack again. */
@@ -43,27 +49,6 @@ export interface Inner {
 /** Decoding refuses this key, which could replace a prototype. So encoding does too. */
 export const forbiddenKey = 'a field named "__proto__" cannot be encoded; rename it, or use a Map';
 
-/**
- * A placeholder for undefined, which the library would write as null without calling an extension.
- */
-const undefinedMark = new class Undefined {}();
-
-/**
- * Prepares a value for the library: replaces undefined with the placeholder.
- * @throws {CodecError} when nested more than `maxDepth` deep, or for a key `__proto__`.
- */
-export function marked(value: unknown, maxDepth: number): unknown {
-  if (value === undefined) return undefinedMark;
-  if (value === null || value instanceof Uint8Array || !isPlain(value)) return value;
-  if (maxDepth < 0) throw new CodecError("nested too deeply");
-  if (Array.isArray(value)) return Array.from(value, (item) => marked(item, maxDepth - 1));
-  if (Object.hasOwn(value as object, "__proto__")) throw new CodecError(forbiddenKey);
-  const entries = Object.entries(value as Readonly<Record<string, unknown>>);
-  return Object.fromEntries(
-    entries.map(([key, item]) => [key, marked(item, maxDepth - 1)]),
-  );
-}
-
 /** Thrown for a value that has no encoding. The codec then finds its path for the error message. */
 export class Unencodable extends Error {}
 
@@ -76,16 +61,10 @@ interface ExtensionCodec {
   decode(data: Uint8Array, type: number): unknown;
 }
 
-/** Creates the extension codec for the library. */
+/** Creates the extension codec for the library, which is given no containers to encode. */
 export function extensions(inner: Inner): ExtensionCodec {
   return {
     tryToEncode(value: unknown): ExtData | null {
-      if (isPlain(value)) return null;
-      if (value === undefinedMark) return new ExtData(types.undefined, new Uint8Array(1));
-      if (value instanceof Map) {
-        return new ExtData(types.map, inner.encode(flatEntries(value)));
-      }
-      if (value instanceof Set) return new ExtData(types.set, inner.encode([...value]));
       if (isShortBigInt(value)) return new ExtData(types.bigint, encodeUtf8(value.toString()));
       if (value instanceof Error) {
         const { name, message } = value;

@@ -1,9 +1,9 @@
-/** What the fast paths of encoding and decoding share. */
+/** What the encoder and the fast path of decoding share. */
 
 /** Signals that the slow path is needed. It is shared, since capturing a stack is expensive. */
 export const needsSlowPath: Error = new Error("not plain, or not well-formed");
 
-/** The limits of nesting, which are the same on both paths. */
+/** The limits of nesting, which the library's decoder has too. */
 export interface FastPathLimits {
   /** The maximum depth of containers. It starts again inside a Map or a Set. */
   readonly maxDepth: number;

@@ -4,8 +4,8 @@
  * A value that cannot be encoded throws an error that names its path. Decoded values never share
  * memory with the input.
  *
- * Plain values, which are nearly all traffic, take a fast path (plain_*.ts). Everything else,
- * including every error, falls back to the MessagePack library, so both paths give the same result.
+ * The codec reads and writes common values itself (plain_*.ts), and compiles code for the shapes of
+ * objects that recur (shapes.ts). The MessagePack library handles rare values, and malformed input.
  * Input is scanned (`scan`) before the library decodes it, so hostile input costs no more than its
  * length.
  *
@@ -21,19 +21,16 @@
 import {
   CodecError,
   extensions,
-  forbiddenKey,
   isPlain,
-  isShortBigInt,
-  isValidDate,
-  marked,
   maxDigits,
   nestingTypes,
+  TooLargeError,
   Unencodable,
 } from "./extensions.ts";
-import type { FastPathLimits } from "./fast_path.ts";
 import { PlainDecoder } from "./plain_decoder.ts";
-import { PlainEncoder } from "./plain_encoder.ts";
+import { type EncoderLimits, PlainEncoder } from "./plain_encoder.ts";
 import { LosslessDecoder, LosslessEncoder } from "./strings.ts";
+import { findUnencodable } from "./unencodable.ts";
 
 export { CodecError };
 
@@ -43,34 +40,34 @@ export const codecLimits = {
   depth: 64,
   /** Maximum nesting depth of Maps, Sets and Errors. */
   extensionDepth: 8,
-  /** Maximum size of a value to decode, in bytes. */
+  /** Maximum size of a value to decode, in bytes. Encoding stops at twice that. */
   bytes: 16 * 1024 * 1024,
   /** Maximum digits of a BigInt. A minus sign counts as one. */
   digits: maxDigits,
 } as const;
 
-// An encoder reuses its buffer unless it has grown beyond this size.
-const maxRetainedBytes = 256 * 1024;
-
 let extensionDepth = 0;
 const codec = extensions({
-  encode: (value) => withDepthLimit(() => encoder.encode(marked(value, codecLimits.depth))),
+  encode: (value) => withDepthLimit(() => encoder.encode(value, toOwnBuffer)),
   decode: (bytes) => withDepthLimit(() => decodeInner(bytes)),
 });
-let encoder = newEncoder();
+let libraryEncoder = newEncoder();
 const decoder = new LosslessDecoder({ extensionCodec: codec });
-const limits: FastPathLimits = { maxDepth: codecLimits.depth, nest: withDepthLimit };
-const plainEncoder = new PlainEncoder(
-  (value) => encoder.encodeSharedRef(marked(value, codecLimits.depth)),
-  limits,
-  maxRetainedBytes,
-);
+const limits: EncoderLimits = {
+  maxDepth: codecLimits.depth,
+  nest: withDepthLimit,
+  // Most callers have a limit of their own, and name the exact size of a value that is just above it.
+  maxBytes: 2 * codecLimits.bytes,
+  keptBytes: 256 * 1024,
+};
+const encoder: PlainEncoder = new PlainEncoder(encodeRest, limits);
 const plainDecoder = new PlainDecoder(decodeInner, limits);
 
 /**
  * Encodes a value.
  * @param name the value's name in errors, e.g. `"input"`.
  * @throws {CodecError} with the path of a value that cannot be encoded, e.g. `input.items[3].when`.
+ * Its `code` is `too_large` if the value is far above `codecLimits.bytes`.
  */
 export function encode(value: unknown, name: string = "value"): Uint8Array<ArrayBuffer> {
   return encodeAndCopy(value, name, toOwnBuffer);
@@ -83,12 +80,10 @@ export function encodeAndCopy(
   copy: (bytes: Uint8Array) => Uint8Array<ArrayBuffer>,
 ): Uint8Array<ArrayBuffer> {
   try {
-    const bytes = plainEncoder.encode(value, copy);
-    if (bytes !== undefined) return bytes;
-  } catch {
-    // The slow path reports the error.
+    return encoder.encode(value, copy);
+  } catch (error) {
+    throw refusalOf(value, name, error);
   }
-  return copy(encodeRest(value, name));
 }
 
 function toOwnBuffer(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
@@ -101,12 +96,10 @@ function toOwnBuffer(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
  */
 export function encodeShared(value: unknown, name: string = "value"): Uint8Array<ArrayBuffer> {
   try {
-    const bytes = plainEncoder.encode(value);
-    if (bytes !== undefined) return bytes;
-  } catch {
-    // The slow path reports the error.
+    return encoder.encode(value);
+  } catch (error) {
+    throw refusalOf(value, name, error);
   }
-  return encodeRest(value, name);
 }
 
 /** Returns a record without its undefined fields, recursively. */
@@ -117,14 +110,22 @@ export function defined<T>(record: T): T {
   return Object.fromEntries(fields.map(([key, it]) => [key, defined(it)])) as T;
 }
 
-function encodeRest(value: unknown, name: string): Uint8Array<ArrayBuffer> {
-  try {
-    const bytes = encoder.encodeSharedRef(marked(value, codecLimits.depth));
-    if (bytes.length > maxRetainedBytes) encoder = newEncoder();
-    return bytes;
-  } catch (error) {
-    throw new CodecError(findUnencodable(value, name, 0) ?? `${name}: ${messageOf(error)}`);
+function encodeRest(value: unknown): Uint8Array {
+  const bytes = libraryEncoder.encodeSharedRef(value);
+  if (bytes.length > limits.keptBytes) libraryEncoder = newEncoder();
+  return bytes;
+}
+
+/** Returns the error for a value at which the encoder has thrown `error`. */
+function refusalOf(value: unknown, name: string, error: unknown): CodecError {
+  if (error instanceof TooLargeError) {
+    const limit = `no limit is above ${codecLimits.bytes}`;
+    return new TooLargeError(
+      `${name} has more than ${limits.maxBytes} bytes when encoded; ${limit}`,
+    );
   }
+  const found = findUnencodable(value, name, codecLimits.depth);
+  return new CodecError(found ?? `${name}: ${messageOf(error)}`);
 }
 
 /**
@@ -213,10 +214,7 @@ function ownBytes(value: unknown): unknown {
 }
 
 function newEncoder(): LosslessEncoder {
-  return new LosslessEncoder({
-    extensionCodec: codec,
-    maxDepth: codecLimits.depth + 1,
-  });
+  return new LosslessEncoder({ extensionCodec: codec });
 }
 
 /** Runs a nested encode or decode, limiting the recursion of extensions. */
@@ -231,63 +229,6 @@ function withDepthLimit<T>(run: () => T): T {
 }
 
 const tooManyExtensions = `Maps and Sets are nested more than ${codecLimits.extensionDepth} deep`;
-
-/** Returns a message with the path of the first value that cannot be encoded, if there is one. */
-function findUnencodable(value: unknown, path: string, depth: number): string | undefined {
-  const first = (entries: Iterable<readonly [string, unknown]>): string | undefined => {
-    for (const [step, inner] of entries) {
-      const found = findUnencodable(inner, path + step, depth + 1);
-      if (found !== undefined) return found;
-    }
-    return undefined;
-  };
-  if (depth > codecLimits.depth) {
-    return `${
-      path.slice(0, 80)
-    }…: nested more than ${codecLimits.depth} deep; does it contain itself?`;
-  }
-  switch (typeof value) {
-    case "function":
-    case "symbol":
-      return `${path}: a ${typeof value} cannot be encoded`;
-    case "bigint":
-      if (isShortBigInt(value)) return undefined;
-      return `${path}: the BigInt has ${
-        String(value).length
-      } characters; the limit is ${maxDigits}`;
-    case "object":
-      break;
-    default:
-      return undefined;
-  }
-  if (value === null || value instanceof Uint8Array || value instanceof Error) return undefined;
-  if (Array.isArray(value)) return first(value.map((item, i) => [`[${i}]`, item]));
-  if (value instanceof Set) return first([...value].map((item, i) => [`{${i}}`, item]));
-  if (value instanceof Map) {
-    return first(
-      [...value].flatMap(([key, item]) =>
-        [[`.key(${formatKey(key)})`, key], [`.get(${formatKey(key)})`, item]] as const
-      ),
-    );
-  }
-  if (isPlain(value)) {
-    if (Object.hasOwn(value, "__proto__")) return `${path}: ${forbiddenKey}`;
-    return first(Object.entries(value).map(([key, item]) => [keyStep(key), item]));
-  }
-  if (isValidDate(value)) return undefined;
-  return `${path}: a ${
-    value.constructor?.name || "class instance"
-  } cannot be encoded; send plain ` +
-    "objects, arrays, strings, numbers, Uint8Array, Map, Set, Date, BigInt or Error";
-}
-
-function keyStep(key: string): string {
-  return /^[\w$]+$/.test(key) ? `.${key}` : `[${JSON.stringify(key.slice(0, 40))}]`;
-}
-
-function formatKey(key: unknown): string {
-  return typeof key === "string" ? JSON.stringify(key.slice(0, 40)) : typeof key;
-}
 
 function messageOf(error: unknown): string {
   return error instanceof Unencodable || !(error instanceof Error)

@@ -270,3 +270,37 @@ Deno.test("every string round-trips, at any length, as a key and in extensions",
   for (let length = 190; length < 200; length++) roundTrips(`\ufeff${"y".repeat(length)}\ud83d`);
   roundTrips("\ud83d\ufffd".repeat(50_000));
 });
+
+Deno.test("a value that holds one object many times is refused at the size limit", () => {
+  class Subclass extends Set<unknown> {}
+  let doubled: unknown = "x".repeat(500);
+  for (let level = 0; level < 40; level++) doubled = [doubled, doubled];
+  const error = Object.assign(new Error("failed"), { name: doubled });
+  const reentrant = {
+    get inner() {
+      return encode(doubled);
+    },
+  };
+  for (
+    const value of [doubled, new Map([[1, doubled]]), new Subclass([doubled]), error, reentrant]
+  ) {
+    assert.throws(() => encode(value, "input"), {
+      name: "CodecError",
+      code: "too_large",
+      message: "input has more than 33554432 bytes when encoded; no limit is above 16777216",
+    });
+  }
+  assert.deepEqual(decode(encode({ still: "works" })), { still: "works" });
+});
+
+Deno.test("the search for what cannot be encoded visits a shared object once", () => {
+  let doubled: unknown = 1;
+  for (let level = 0; level < 40; level++) doubled = new Map([[1, doubled], [2, doubled]]);
+  assert.throws(() => encode(doubled), /nested more than 8 deep/);
+});
+
+Deno.test("a value up to twice the size limit is encoded, so that its caller can name its size", () => {
+  const largest = new Uint8Array(2 * codecLimits.bytes - 5);
+  assert.equal(encode(largest).length, 2 * codecLimits.bytes);
+  assert.throws(() => encode([largest]), { code: "too_large" });
+});

@@ -7,7 +7,15 @@
 import { decodeUtf8 } from "../utf8.ts";
 import { collectionOf, types } from "./extensions.ts";
 import { type FastPathLimits, needsSlowPath } from "./fast_path.ts";
-import { minPlatformLength, readText } from "./platform_text.ts";
+import { readText } from "./platform_text.ts";
+import {
+  type Compile,
+  compileReader,
+  maxShapeKeys,
+  ShapeCache,
+  type ShapeReader,
+  type ShapeSource,
+} from "./shapes.ts";
 
 const scratch = new DataView(new ArrayBuffer(8));
 const scratchBytes = new Uint8Array(scratch.buffer);
@@ -17,6 +25,8 @@ const slots = 512;
 const maxKeyBytes = 31;
 /** The library decodes strings up to this length by a loop that reads past a malformed end. */
 const maxLoopedBytes = 200;
+/** The platform decodes longer ASCII text faster than a loop. */
+const maxLoopedAsciiBytes = 20;
 
 /** Decodes one value that is not plain. Throws if it is malformed. */
 export type DecodeRest = (bytes: Uint8Array) => unknown;
@@ -30,19 +40,25 @@ export type DecodeRest = (bytes: Uint8Array) => unknown;
  * input, such as a numeric key, throws. The result shares no memory with the input, unless views
  * are requested.
  */
-export class PlainDecoder {
+export class PlainDecoder implements ShapeSource {
   readonly #rest: DecodeRest;
   readonly #maxDepth: number;
   readonly #nest: FastPathLimits["nest"];
   /** Cached keys. Their bytes are stored too, since bytes compare faster than characters. */
   readonly #keys: string[] = new Array(slots).fill("");
   readonly #keyBytes = new Uint8Array(slots * maxKeyBytes);
+  readonly #shapes: ShapeCache<ShapeReader>;
   #bytes: Uint8Array = scratchBytes;
   #views = false;
-  #at = 0;
+  at = 0;
   #end = 0;
 
-  constructor(rest: DecodeRest, limits: FastPathLimits) {
+  constructor(
+    rest: DecodeRest,
+    limits: FastPathLimits,
+    compile: Compile<ShapeReader> = compileReader,
+  ) {
+    this.#shapes = new ShapeCache(compile);
     this.#rest = rest;
     this.#maxDepth = limits.maxDepth;
     this.#nest = limits.nest;
@@ -56,16 +72,16 @@ export class PlainDecoder {
   decode(bytes: Uint8Array, views = false): unknown {
     this.#bytes = bytes;
     this.#views = views;
-    this.#at = 0;
+    this.at = 0;
     this.#end = bytes.length;
-    const value = this.#value(0);
-    if (this.#at !== this.#end) throw needsSlowPath;
+    const value = this.value(0);
+    if (this.at !== this.#end) throw needsSlowPath;
     return value;
   }
 
-  #value(depth: number): unknown {
-    if (this.#at >= this.#end) throw needsSlowPath;
-    const head = this.#bytes[this.#at++]!;
+  value(depth: number): unknown {
+    if (this.at >= this.#end) throw needsSlowPath;
+    const head = this.#bytes[this.at++]!;
     if (head < 0x80) return head;
     if (head < 0x90) return this.#map(head & 0x0f, depth);
     if (head < 0xa0) return this.#list(head & 0x0f, depth);
@@ -111,8 +127,8 @@ export class PlainDecoder {
       case 0xd3:
         return this.#scratch(8).getInt32(0) * 0x1_0000_0000 + scratch.getUint32(4);
       case 0xd4:
-        if (this.#bytes[this.#at] === 0 && this.#bytes[this.#at + 1] === 0) {
-          this.#at += 2;
+        if (this.#bytes[this.at] === 0 && this.#bytes[this.at + 1] === 0) {
+          this.at += 2;
           return undefined;
         }
         return this.#extension(0, 1);
@@ -145,42 +161,62 @@ export class PlainDecoder {
     // Appending to an empty array allocates 17 slots. A large count is not trusted for
     // preallocation.
     const list: unknown[] = count > 0 && count < 16 ? new Array(count) : [];
-    for (let i = 0; i < count; i++) list[i] = this.#value(depth + 1);
+    for (let i = 0; i < count; i++) list[i] = this.value(depth + 1);
     return list;
   }
 
-  #map(count: number, depth: number): Record<string, unknown> {
+  #map(count: number, depth: number): object {
     this.#mayHold(count, 2 * count, depth);
+    if (count === 0 || count > maxShapeKeys) return this.#entries({}, count, depth + 1);
+    const bytes = this.#bytes;
+    // Only the first key can be found without reading the values.
+    const firstKey = slotOf(bytes, this.at + 1, bytes[this.at]! & 0x1f);
+    const slot = this.#shapes.slotOf(firstKey + 37 * count);
+    if (slot.code !== undefined && slot.keys.length === count) {
+      return slot.code(this, bytes, depth + 1, slot);
+    }
+    const map = this.#entries({}, count, depth + 1);
+    slot.countMiss(map);
+    return map;
+  }
+
+  finishMap(keys: readonly string[], values: unknown[], read: number, depth: number): object {
     const map: Record<string, unknown> = {};
+    for (let i = 0; i < read; i++) map[keys[i]!] = values[i];
+    return this.#entries(map, keys.length - read, depth);
+  }
+
+  /** Reads so many entries into a map. */
+  #entries(map: Record<string, unknown>, count: number, depth: number): object {
     for (let i = 0; i < count; i++) {
       const key = this.#key();
-      map[key] = this.#value(depth + 1);
+      map[key] = this.value(depth);
     }
     return map;
   }
 
   /** Throws if a container announces more values than there are bytes, or is nested too deeply. */
   #mayHold(count: number, values: number, depth: number): void {
-    if (values > this.#end - this.#at || count > 0 && depth >= this.#maxDepth) throw needsSlowPath;
+    if (values > this.#end - this.at || count > 0 && depth >= this.#maxDepth) throw needsSlowPath;
   }
 
   /** Reads an extension. Its first byte and its length field of `size` bytes are already read. */
   #extension(size: number, length: number): unknown {
-    const start = this.#at - size - 1;
+    const start = this.at - size - 1;
     const type = this.#uint(1) << 24 >> 24; // It is signed.
     if (type === types.timestamp && (length === 4 || length === 8)) return this.#date(length);
     if (type === types.map || type === types.set) return collectionOf(type, this.#payload(length));
     this.#skip(length);
-    return this.#rest(this.#bytes.subarray(start, this.#at));
+    return this.#rest(this.#bytes.subarray(start, this.at));
   }
 
   /** Reads the value that fills the next `length` bytes. */
   #payload(length: number): unknown {
     const outerEnd = this.#end;
-    if (length > outerEnd - this.#at) throw needsSlowPath;
-    this.#end = this.#at + length;
-    const value = this.#nest(() => this.#value(0));
-    if (this.#at !== this.#end) throw needsSlowPath;
+    if (length > outerEnd - this.at) throw needsSlowPath;
+    this.#end = this.at + length;
+    const value = this.#nest(() => this.value(0));
+    if (this.at !== this.#end) throw needsSlowPath;
     this.#end = outerEnd;
     return value;
   }
@@ -196,9 +232,9 @@ export class PlainDecoder {
   /** Reads a key, which must be a string other than `__proto__`. */
   #key(): string {
     const bytes = this.#bytes;
-    const head = bytes[this.#at]!;
+    const head = bytes[this.at]!;
     if (!(head >= 0xa0 && head < 0xc0)) return this.#longKey(head);
-    this.#at++;
+    this.at++;
     const length = head & 0x1f;
     const start = this.#skip(length);
     const slot = slotOf(bytes, start, length);
@@ -223,7 +259,7 @@ export class PlainDecoder {
   /** Reads a key that is too long for the cache, such as a UUID. */
   #longKey(head: number): string {
     if (!(head >= 0xd9 && head <= 0xdb)) throw needsSlowPath;
-    const key = this.#value(0) as string;
+    const key = this.value(0) as string;
     if (key === "__proto__") throw needsSlowPath;
     return key;
   }
@@ -232,11 +268,13 @@ export class PlainDecoder {
   #text(size: number, length: number): string {
     const bytes = this.#bytes;
     const start = this.#skip(length);
-    if (length < minPlatformLength) return textOf(bytes, start, length);
+    // The platform is slow with text that is mostly not ASCII, which its first byte predicts.
+    const maxLooped = bytes[start]! < 0x80 ? maxLoopedAsciiBytes : maxLoopedBytes;
+    if (length <= maxLooped) return textOf(bytes, start, length);
     const text = readText(bytes, start, length);
     if (text !== undefined) return text;
     if (length <= maxLoopedBytes) return textOf(bytes, start, length);
-    return this.#rest(bytes.subarray(start - size - 1, this.#at)) as string;
+    return this.#rest(bytes.subarray(start - size - 1, this.at)) as string;
   }
 
   #binary(length: number): Uint8Array {
@@ -266,9 +304,9 @@ export class PlainDecoder {
 
   /** Skips `length` bytes and returns their offset. Throws if the input is too short. */
   #skip(length: number): number {
-    const start = this.#at;
+    const start = this.at;
     if (length > this.#end - start) throw needsSlowPath;
-    this.#at = start + length;
+    this.at = start + length;
     return start;
   }
 }

@@ -1,24 +1,42 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { Decoder, Encoder } from "@msgpack/msgpack";
+import { Decoder, Encoder, ExtData } from "@msgpack/msgpack";
 import { CodecError, decode, decodeViews, encode } from "./mod.ts";
-import { extensions, marked } from "./extensions.ts";
+import { extensions, flatEntries, isPlain, types } from "./extensions.ts";
 import { PlainDecoder } from "./plain_decoder.ts";
 import { PlainEncoder } from "./plain_encoder.ts";
 
-// The long way, put together here once more: what the short one is measured by.
-const extensionCodec = extensions({
-  encode: (value) => new Encoder(options).encode(marked(value, 64)),
-  decode: (bytes) => new Decoder({ extensionCodec }).decode(bytes),
-});
-const options = { extensionCodec, maxDepth: 65 };
+/** Replaces the values that the library would not pass to an extension codec, or has none for. */
+function marked(value: unknown): unknown {
+  if (value === undefined) return new ExtData(types.undefined, new Uint8Array(1));
+  if (value instanceof Map) return new ExtData(types.map, long.encode(flatEntries(value)));
+  if (value instanceof Set) return new ExtData(types.set, long.encode([...value]));
+  if (value === null || value instanceof Uint8Array || !isPlain(value)) return value;
+  if (Array.isArray(value)) return Array.from(value, marked);
+  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, marked(item)]));
+}
+
+// The long way is the library alone: what the short one is measured by.
 const long = {
-  encode: (value: unknown) => new Encoder(options).encode(marked(value, 64)),
-  decode: (bytes: Uint8Array) => new Decoder({ extensionCodec }).decode(bytes),
+  encode: (value: unknown): Uint8Array => new Encoder({ extensionCodec }).encode(marked(value)),
+  decode: (bytes: Uint8Array): unknown => new Decoder({ extensionCodec }).decode(bytes),
 };
-const limits = { maxDepth: 64, nest: <T>(work: () => T) => work() };
+const { tryToEncode, decode: decodeExtension } = extensions(long);
+const extensionCodec = {
+  tryToEncode(value: unknown) {
+    if (value instanceof ExtData) return value;
+    return isPlain(value) ? null : tryToEncode(value);
+  },
+  decode: decodeExtension,
+};
+const limits = {
+  maxDepth: 64,
+  nest: <T>(work: () => T) => work(),
+  maxBytes: 1 << 24,
+  keptBytes: 64 * 1024,
+};
 const short = {
-  encoder: new PlainEncoder(long.encode, limits, 64 * 1024),
+  encoder: new PlainEncoder(long.encode, limits),
   decoder: new PlainDecoder(long.decode, limits),
 };
 
@@ -73,7 +91,7 @@ Deno.test("the short way writes the very bytes of the library, and reads what it
         assert.throws(() => short.encoder.encode(value));
         return;
       }
-      assert.deepEqual(short.encoder.encode(value)!.slice(), expected);
+      assert.deepEqual(short.encoder.encode(value).slice(), expected);
       assert.deepEqual(short.decoder.decode(expected), long.decode(expected));
     }),
     { numRuns: 3000 },
@@ -81,7 +99,28 @@ Deno.test("the short way writes the very bytes of the library, and reads what it
 });
 
 Deno.test("counts and lengths at which heads change their form are written as the library does", () => {
-  for (const count of [0, 1, 15, 16, 17, 31, 32, 95, 96, 97, 255, 256, 65_535, 65_536]) {
+  for (
+    const count of [
+      0,
+      1,
+      15,
+      16,
+      17,
+      31,
+      32,
+      28,
+      29,
+      95,
+      96,
+      97,
+      255,
+      256,
+      512,
+      513,
+      65_535,
+      65_536,
+    ]
+  ) {
     const keys = Array.from({ length: count }, (_, i) => [`k${i}`, i % 3 ? i : undefined]);
     for (
       const value of [
@@ -98,7 +137,7 @@ Deno.test("counts and lengths at which heads change their form are written as th
       ]
     ) {
       const bytes = long.encode(value);
-      assert.deepEqual(short.encoder.encode(value)!.slice(), bytes);
+      assert.deepEqual(short.encoder.encode(value).slice(), bytes);
       assert.deepEqual(decode(bytes), long.decode(bytes));
     }
   }
@@ -139,7 +178,7 @@ Deno.test("what is plain goes the short way all the way", () => {
     texts: ["é", "ключ".repeat(10), "it’s ".repeat(100)],
     "123e4567-e89b-12d3-a456-426614174000": new Map([[1, new Set([{ a: 1 }])]]),
   };
-  const bytes = new PlainEncoder(leave, limits, 1024).encode(plain)!.slice();
+  const bytes = new PlainEncoder(leave, limits).encode(plain).slice();
   assert.deepEqual(new PlainDecoder(leave, limits).decode(bytes), plain);
 });
 

@@ -1,6 +1,6 @@
 /**
  * UTF-8 through the platform's encoder and decoder, which the MessagePack library needs too. A call
- * costs as much as a loop over 60 characters, whatever the length.
+ * costs as much as a loop over 20 to 30 characters, whatever the length.
  */
 
 declare const TextEncoder: new () => {
@@ -8,9 +8,6 @@ declare const TextEncoder: new () => {
 };
 declare const TextDecoder: new () => { decode(bytes: Uint8Array): string };
 declare const Buffer: { prototype: { utf8Slice?(start: number, end: number): string } };
-
-/** The length from which these functions are faster than a loop. */
-export const minPlatformLength = 64;
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();

@@ -30,7 +30,6 @@ const firstSurrogate = 0xd800;
 interface LibraryEncoder {
   readonly bytes: Uint8Array;
   readonly pos: number;
-  encode(value: unknown): Uint8Array<ArrayBuffer>;
   encodeSharedRef(value: unknown): Uint8Array<ArrayBuffer>;
   encodeString(text: string): void;
 }
@@ -47,18 +46,6 @@ const BaseDecoder: new (options: object) => LibraryDecoder = Decoder as never;
 
 /** An encoder that keeps lone surrogates. */
 export class LosslessEncoder extends BaseEncoder {
-  readonly #options: object;
-
-  constructor(options: object) {
-    super(options);
-    this.#options = options;
-  }
-
-  /** The library calls this to encode the values inside an extension. */
-  clone(): LosslessEncoder {
-    return new LosslessEncoder(this.#options);
-  }
-
   override encodeString(text: string): void {
     super.encodeString(text);
     if (text.isWellFormed()) return;
