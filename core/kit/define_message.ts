@@ -17,7 +17,7 @@ import type {
 import { asPromise } from "../kernel/callback.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import { checkRetiredFields } from "./define_service.ts";
-import { excessOf } from "./input_size.ts";
+import { encodingErrorCode, excessOf } from "./input_size.ts";
 import { option, validateStrictly } from "./options.ts";
 import { formatIssues, parseValue } from "./parsing.ts";
 import { copyOf } from "./slab.ts";
@@ -221,7 +221,7 @@ function encoded(value: unknown, what: string): Uint8Array<ArrayBuffer> {
   try {
     bytes = encodeAndCopy(value, what, copyOf);
   } catch (error) {
-    throw new MycnetError("invalid_argument", textOf(error), { cause: error });
+    throw new MycnetError(encodingErrorCode(error), textOf(error), { cause: error });
   }
   const excess = excessOf(bytes);
   if (excess !== undefined) throw new MycnetError("too_large", `${what} ${excess}`);

@@ -1,5 +1,8 @@
 /** The size of the encoded input of a call, a message or an upload, which a node decodes whole. */
-import { CodecError, codecLimits, countObjects } from "@mycnet/protocols/codec";
+import { CodecError, codecLimits, countObjects, encodeShared } from "@mycnet/protocols/codec";
+import { textOf } from "@mycnet/protocols/text";
+import { codeOf, MycnetError } from "../kernel/errors.ts";
+import { isLarge } from "./large_values.ts";
 
 /**
  * The most objects, lists, dates and byte arrays in one input. An empty object is one byte of input,
@@ -19,5 +22,24 @@ export function excessOf(encoded: Uint8Array): string | undefined {
   } catch (error) {
     if (error instanceof CodecError) return undefined;
     throw error;
+  }
+}
+
+/** Returns the code with which a value is refused whose encoding has thrown `error`. */
+export function encodingErrorCode(error: unknown): "too_large" | "invalid_argument" {
+  return codeOf(error) === "too_large" ? "too_large" : "invalid_argument";
+}
+
+/**
+ * Call this before walking a user's value that has not been encoded yet. One that holds an object
+ * many times is small in memory, but its walk may never end.
+ * @throws {MycnetError} `too_large` or `invalid_argument` for a large value that the codec refuses.
+ */
+export function checkWalkable(value: unknown, name: string): void {
+  if (!isLarge(value)) return;
+  try {
+    encodeShared(value, name);
+  } catch (error) {
+    throw new MycnetError(encodingErrorCode(error), textOf(error), { cause: error });
   }
 }

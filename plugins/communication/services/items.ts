@@ -258,6 +258,6 @@ export class UploadSender {
 export type UploadFailure = "too_large" | "invalid_argument" | "cancelled";
 
 function uploadFailureOf(error: unknown): UploadFailure {
-  if (partsOf(error, "name").name === "CodecError") return "invalid_argument";
-  return codeOf(error) === "too_large" ? "too_large" : "cancelled";
+  if (codeOf(error) === "too_large") return "too_large";
+  return partsOf(error, "name").name === "CodecError" ? "invalid_argument" : "cancelled";
 }

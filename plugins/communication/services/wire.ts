@@ -13,8 +13,8 @@ import { decode, encodeShared } from "@mycnet/protocols/codec";
 import {
   CallError,
   type CallFailure,
-  codeOf,
   copyOf,
+  encodingErrorCode,
   type Failure,
   type GatewayTerms,
   maxBodyBytes,
@@ -189,8 +189,8 @@ export function encodeInput(input: unknown): Uint8Array {
   try {
     return encodeBody(input, "input");
   } catch (error) {
-    if (codeOf(error) === "too_large") throw error;
+    if (error instanceof CallError) throw error;
     const message = `the input cannot be sent: ${textOf(error)}`;
-    throw new CallError("invalid_argument", message, { cause: error });
+    throw new CallError(encodingErrorCode(error), message, { cause: error });
   }
 }

@@ -3,6 +3,7 @@ import { encodeShared } from "@mycnet/protocols/codec";
 import {
   bindMethods,
   copyOf,
+  encodingErrorCode,
   formatIssues,
   type Host,
   invalidOption,
@@ -148,6 +149,6 @@ function encodeValue({ name }: TopicDefinition, value: unknown): Uint8Array {
     return copyOf(encodeShared(value));
   } catch (cause) {
     const message = `"${name}" was not published: ${textOf(cause)}`;
-    throw new MycnetError("invalid_argument", message, { cause });
+    throw new MycnetError(encodingErrorCode(cause), message, { cause });
   }
 }

@@ -5,6 +5,7 @@ import type { Priority } from "@mycnet/protocols/frame";
 import {
   CallError,
   checkQueue,
+  encodingErrorCode,
   inputError,
   invalidOption,
   jobDelay,
@@ -226,7 +227,7 @@ export function encodeValue(
     bytes = encode(value, what);
   } catch (cause) {
     const message = `the job's ${what} cannot be stored: ${textOf(cause)}`;
-    throw new CallError("invalid_argument", message, { cause });
+    throw new CallError(encodingErrorCode(cause), message, { cause });
   }
   if (bytes.length <= limit) return bytes;
   throw new CallError(

@@ -2,6 +2,7 @@
 import {
   CallError,
   CancellableIterator,
+  checkWalkable,
   type Deadlines,
   defaultTimeoutMs,
   didYouMean,
@@ -137,7 +138,9 @@ export class CallsByName {
       const hosted = offer.version >= version && hostedMethod(offer, method);
       if (!hosted) return true;
       const comparison = fields.compare(hosted);
-      return !comparison.isLossless && comparison.refusal(input) !== undefined;
+      if (comparison.isLossless) return false;
+      checkWalkable(input, "input");
+      return comparison.refusal(input) !== undefined;
     });
   }
 

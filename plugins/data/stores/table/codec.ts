@@ -2,6 +2,7 @@
 import { CodecError, decode, encodeShared } from "@mycnet/protocols/codec";
 import { isDeepStrictEqual } from "node:util";
 import {
+  checkWalkable,
   codeOf,
   copyOf,
   formatIssues,
@@ -49,7 +50,9 @@ export class StoreCodec {
       checkSize(bytes);
       input = decode(bytes);
     } catch (error) {
-      if (codeOf(error) === "too_large") throw error;
+      if (codeOf(error) === "too_large") {
+        throw error instanceof CodecError ? new MycnetError("too_large", error.message) : error;
+      }
       return this.#refuse(key, value, textOf(error));
     }
     const finish = (parsed: SchemaResult<unknown>): Uint8Array | Promise<Uint8Array> => {
@@ -98,6 +101,7 @@ export class StoreCodec {
    * @throws `invalid_argument` if the schema would convert a changed value again.
    */
   async inputOfUpdate(key: string, returned: unknown, merge?: UpdateMerge): Promise<unknown> {
+    checkWalkable(returned, this.#place(key));
     const input = merge === undefined ? returned : await merge.merge(returned);
     const path = await convertedAgain(this.#schema, returned, input);
     if (path === undefined) return input;

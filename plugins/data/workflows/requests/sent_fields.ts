@@ -5,7 +5,11 @@
  * They travel in the call's metadata, because gateways offer the same requests, whose inputs allow
  * no further fields.
  */
-import type { SessionCallContext, WorkflowDefinition } from "../../../../core/mod.ts";
+import {
+  checkWalkable,
+  type SessionCallContext,
+  type WorkflowDefinition,
+} from "../../../../core/mod.ts";
 import {
   maxSentFieldsBytes,
   type SentFields,
@@ -21,6 +25,8 @@ export function fieldMetadata(
   signal?: { readonly name: string; readonly value?: unknown },
 ): Record<string, string> | undefined {
   const { input, signals = {} } = workflow;
+  checkWalkable(start?.input, "input");
+  checkWalkable(signal?.value, "value");
   const ofInput = start && sentFieldsOf(input, start.input);
   const isDeclared = signal !== undefined && Object.hasOwn(signals, signal.name);
   const ofSignal = isDeclared ? sentFieldsOf(signals[signal.name], signal.value) : undefined;

@@ -12,6 +12,7 @@ import {
   type AnySchema,
   CallError,
   didYouMean,
+  encodingErrorCode,
   inputError,
   type OptionRule,
   parseValue,
@@ -52,7 +53,7 @@ export function encodeValue(value: unknown, what: () => string): Uint8Array {
   try {
     bytes = encode(value, "value");
   } catch (error) {
-    throw new CallError("invalid_argument", `${what()} cannot be stored: ${textOf(error)}`);
+    throw new CallError(encodingErrorCode(error), `${what()} cannot be stored: ${textOf(error)}`);
   }
   const limit = workflowLimits.valueBytes;
   if (bytes.length <= limit) return bytes;
