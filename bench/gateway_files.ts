@@ -10,6 +10,7 @@
  */
 import { Hono } from "hono";
 import { proxy } from "hono/proxy";
+import { Buffer } from "node:buffer";
 import { randomBytes } from "node:crypto";
 import { z } from "zod";
 import { defineService } from "../mod.ts";
@@ -26,7 +27,8 @@ import type { Report, Row } from "./lib/report.ts";
 import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 
-type Direction = "upload" | "download";
+const directions = ["upload", "chunked upload", "download"] as const;
+type Direction = typeof directions[number];
 
 /** What a process is started with: a node, or else Hono. A front one has the back one's address. */
 interface Role {
@@ -36,6 +38,11 @@ interface Role {
 
 const mebibyte = 1024 * 1024;
 const block = new Uint8Array(randomBytes(64 * 1024));
+const chunkedBlock = Buffer.concat([
+  Buffer.from(`${block.length.toString(16)}\r\n`),
+  block,
+  Buffer.from("\r\n"),
+]);
 const bytes = z.instanceof(Uint8Array);
 const files = defineService("files", {
   version: 1,
@@ -64,13 +71,22 @@ async function writeAll(connection: Deno.Conn, bytes: Uint8Array): Promise<void>
 async function transfer(address: string, direction: Direction, length: number): Promise<number> {
   const { hostname, port } = new URL(address);
   using connection = await Deno.connect({ hostname, port: Number(port) });
-  const isUpload = direction === "upload";
+  const isUpload = direction !== "download";
+  const isChunked = direction === "chunked upload";
+  const framing = isChunked
+    ? "transfer-encoding: chunked"
+    : `content-length: ${isUpload ? length : 0}`;
   const head =
-    `${isUpload ? "PUT" : "GET"} /services/files/${direction}?input=${length} HTTP/1.1\r\n` +
-    `host: localhost\r\nconnection: close\r\ncontent-length: ${isUpload ? length : 0}\r\n\r\n`;
+    `${
+      isUpload ? "PUT /services/files/upload" : "GET /services/files/download"
+    }?input=${length} HTTP/1.1\r\n` +
+    `host: localhost\r\nconnection: close\r\n${framing}\r\n\r\n`;
   const sinceMs = performance.now();
   await writeAll(connection, new TextEncoder().encode(head));
-  if (isUpload) { for (const chunk of blocksOf(length)) await writeAll(connection, chunk); }
+  for (const chunk of blocksOf(isUpload ? length : 0)) {
+    await writeAll(connection, isChunked ? chunkedBlock : chunk);
+  }
+  if (isChunked) await writeAll(connection, Buffer.from("0\r\n\r\n"));
   const buffer = new Uint8Array(mebibyte);
   let start = "";
   let received = 0;
@@ -160,7 +176,7 @@ async function measure(
 export async function benchGatewayFiles(options: BenchOptions): Promise<Report> {
   const rows: Row[] = [];
   for (const transport of options.transports.filter((it) => it !== "memory")) {
-    for (const direction of ["upload", "download"] as const) {
+    for (const direction of directions) {
       addRows(rows, await measure(transport, direction, options));
     }
   }

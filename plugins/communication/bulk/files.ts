@@ -49,7 +49,7 @@ const plugin: Plugin<Files> = definePlugin({
     await deferOnClient(scope, needs.settings, routesModule, (it) => {
       scope.contribute(
         adminRoutes,
-        it.fileRoutes(new it.Client({ host, messenger, bulk, policy }), signal),
+        it.fileRoutes(host, new it.Client({ host, messenger, bulk, policy }), signal),
       );
     });
     if (config.root === undefined) return { root: undefined };

@@ -3,7 +3,7 @@ import { z } from "zod";
 import { MycnetError, raceTimeout, type RestoreOptions } from "../../../core/mod.ts";
 import { BackupWriter, readParts } from "../../shared/backup/file.ts";
 import { tryDecodeAs } from "../../shared/encoding/decoding.ts";
-import { uploadOf } from "../../shared/http/body.ts";
+import { uploadOf } from "../../shared/http/upload.ts";
 import { eventResponse } from "../../shared/http/event_stream.ts";
 import { problemOf } from "../../shared/http/problem.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../shared/http/router.ts";
@@ -159,7 +159,7 @@ async function restore(
     onProgress: (done: number, total: number) => void (progress = { done, total }),
   };
   const disk = identity.dir === undefined ? undefined : diskOf(dependencies.disks, identity.dir);
-  const spool = await Spool.of(readParts(uploadOf(request), "the file"), identity.dir, disk);
+  const spool = await Spool.of(readParts(uploadOf(request, host), "the file"), identity.dir, disk);
   const result = restoreBackup(dependencies, () => spool.read(), options)
     .finally(() => spool[Symbol.asyncDispose]());
   result.catch(() => {}); // The client may have gone.

@@ -93,27 +93,6 @@ export function decodePath(text: string): string {
 }
 
 /**
- * For each chunk of an HTTP/1.1 body, Deno 2.9 takes as much from the socket as the largest read
- * so far asked for, and at least this. With smaller chunks than that, its buffer grows with the
- * upload, and each read moves all of it.
- */
-const uploadReadBytes = 1024;
-
-type BodyReader = Pick<ReadableStreamDefaultReader<Uint8Array>, "read" | "cancel">;
-
-function smallReadsOf(body: ReadableStream<Uint8Array>): BodyReader {
-  try {
-    const reader = body.getReader({ mode: "byob" });
-    return {
-      read: () => reader.read(new Uint8Array(uploadReadBytes)),
-      cancel: (reason) => reader.cancel(reason),
-    };
-  } catch {
-    return body.getReader(); // It is no byte stream, so it does not come from a socket directly.
-  }
-}
-
-/**
  * Yields a body of any length as it arrives. A client can be arbitrarily slow, so the signal ends
  * the wait, and reading then fails with the signal's reason.
  */
@@ -133,23 +112,8 @@ export async function bytesOf(
   return Buffer.concat(await Array.fromAsync(chunksOf(body, signal)));
 }
 
-/** Returns a body of any length. Only a chunked one needs small reads, which are slower. */
-export function uploadOf({ body, headers }: Request): ReadableStream<Uint8Array> {
-  if (body === null) return new Blob().stream();
-  if (!headers.has("transfer-encoding")) return body;
-  const reader = smallReadsOf(body);
-  return new ReadableStream({
-    async pull(controller) {
-      const { done, value } = await reader.read();
-      if (done) controller.close();
-      else controller.enqueue(value);
-    },
-    cancel: (reason) => reader.cancel(reason),
-  }, { highWaterMark: 0 });
-}
-
 async function* readUntilAborted(
-  reader: BodyReader,
+  reader: ReadableStreamDefaultReader<Uint8Array>,
   signal: AbortSignal,
 ): AsyncGenerator<Uint8Array> {
   // Cancels a pending read, which `return` would wait for.

@@ -91,7 +91,7 @@ export async function startFullNode(
       },
     }),
   );
-  contribute(adminRoutes, stateRoutes(supervisor, cipher));
+  contribute(adminRoutes, stateRoutes(host, supervisor, cipher));
   contribute(raftBackups, async function* () {
     yield* packParts(await supervisor.backup(), cipher);
   });

@@ -1,10 +1,11 @@
 /** The admin routes of a full node's Raft state. */
+import type { Host } from "../../../../core/mod.ts";
 import { z } from "zod";
 import { json } from "../../../shared/http/problem.ts";
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
 import { packParts, unpackParts } from "./backup.ts";
 import { RaftSupervisor } from "./supervisor.ts";
-import { uploadOf } from "../../../shared/http/body.ts";
+import { uploadOf } from "../../../shared/http/upload.ts";
 import { type RawQueryInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 
 const waitQuery = z.lazy(() =>
@@ -18,7 +19,7 @@ const waitQuery = z.lazy(() =>
  * restore or a recovery this node is the only voter. With `?wait`, both respond once the former
  * group has stepped down.
  */
-export function stateRoutes(supervisor: RaftSupervisor, cipher: RecordCipher) {
+export function stateRoutes(host: Host, supervisor: RaftSupervisor, cipher: RecordCipher) {
   const path = "/api/v1/coordination/state";
   const settled = async (wait: string | undefined) =>
     wait === undefined ? {} : { formerMembers: await supervisor.formerMembers() };
@@ -35,7 +36,7 @@ export function stateRoutes(supervisor: RaftSupervisor, cipher: RecordCipher) {
       summary: "Restores the Raft state from a backup.",
       documented: { query: waitQuery },
       async handler({ request, query: { wait } }: RawQueryInput<"wait">) {
-        const backup = await unpackParts(uploadOf(request), cipher);
+        const backup = await unpackParts(uploadOf(request, host), cipher);
         await supervisor.recover(backup);
         const { group: history, revision } = backup;
         return json({ history, revision, ...await settled(wait) }, 202);

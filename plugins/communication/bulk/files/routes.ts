@@ -22,7 +22,8 @@
 import { z } from "zod";
 import { decode } from "@mycnet/protocols/codec";
 import type { Priority } from "@mycnet/protocols/frame";
-import { checked, limitBody, readChecked, uploadOf } from "../../../shared/http/body.ts";
+import { checked, limitBody, readChecked } from "../../../shared/http/body.ts";
+import { uploadOf } from "../../../shared/http/upload.ts";
 import {
   type Bulk,
   codeOf,
@@ -97,7 +98,7 @@ function transferOf(query: URLSearchParams): string {
 }
 
 /** Creates the routes. @param stopped Aborts the requests in flight. */
-export function fileRoutes(client: Client, stopped: AbortSignal) {
+export function fileRoutes(host: Host, client: Client, stopped: AbortSignal) {
   const parse = ({ request, params: { node } }: AdminRouteInput): FileRequest => {
     const query = new URL(request.url).searchParams;
     const path = query.get("path");
@@ -118,7 +119,7 @@ export function fileRoutes(client: Client, stopped: AbortSignal) {
     }),
     typedRoute("PUT", `${root}/:node`, {
       summary: "Uploads part of the file at ?path=.",
-      handler: (input) => upload(client, parse(input)),
+      handler: (input) => upload(host, client, parse(input)),
     }),
     typedRoute("POST", `${root}/:node`, {
       summary: "Completes an upload, creates the folder at ?path=, or copies small files in it.",
@@ -128,13 +129,14 @@ export function fileRoutes(client: Client, stopped: AbortSignal) {
 }
 
 function upload(
+  host: Host,
   client: Client,
   { request, node, path, query, signal }: FileRequest,
 ): Promise<object> {
   const transfer = transferOf(query);
   const offset = count(query, "offset");
   const end = optionalCount(query, "end");
-  const body = uploadOf(request);
+  const body = uploadOf(request, host);
   return client.put(node, { path, transfer }, body, { offset, end }, signal);
 }
 

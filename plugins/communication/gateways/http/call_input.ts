@@ -1,5 +1,10 @@
 /** Reads a call's input and upload from its request. */
-import { hasByteItems, type MethodDescription, MycnetError } from "../../../../core/mod.ts";
+import {
+  hasByteItems,
+  type Host,
+  type MethodDescription,
+  MycnetError,
+} from "../../../../core/mod.ts";
 import {
   chunksOf,
   limitBody,
@@ -7,8 +12,8 @@ import {
   parseBody,
   readJson,
   unreadable,
-  uploadOf,
 } from "../../../shared/http/body.ts";
+import { uploadOf } from "../../../shared/http/upload.ts";
 import {
   fromJsonValue,
   ndjsonType,
@@ -51,6 +56,7 @@ export async function readInput(
   request: Request,
   headers: CallHeaders,
   { method, isSession, maxBytes, signal }: InputTarget,
+  host: Host,
 ): Promise<CallInput> {
   const { encoding } = headers;
   if (request.method === "GET" || request.method === "HEAD") {
@@ -67,7 +73,7 @@ export async function readInput(
     checkNoForm(request);
     return {
       input: queryInput(request.url, method, encoding),
-      upload: fileChunks(request, signal),
+      upload: fileChunks(uploadOf(request, host), signal),
     };
   }
   if (mediaType(request) !== ndjsonType || request.body === null) {
@@ -77,7 +83,7 @@ export async function readInput(
         `for no input)${takesFile ? ", or a file with PUT" : ""}`,
     );
   }
-  const upload = readNdjson(chunksOf(uploadOf(request), signal), maxBytes, encoding);
+  const upload = readNdjson(chunksOf(uploadOf(request, host), signal), maxBytes, encoding);
   const { value } = await upload.next();
   const isNull = value === null && request.headers.get("mycnet-input") === "null";
   return { input: isNull ? null : value ?? undefined, upload };
@@ -95,8 +101,11 @@ function checkNoForm(request: Request): void {
   );
 }
 
-async function* fileChunks(request: Request, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-  for await (const chunk of chunksOf(uploadOf(request), signal)) {
+async function* fileChunks(
+  body: ReadableStream<Uint8Array>,
+  signal: AbortSignal,
+): AsyncGenerator<Uint8Array> {
+  for await (const chunk of chunksOf(body, signal)) {
     for (let at = 0; at < chunk.length; at += maxChunkBytes) {
       yield chunk.subarray(at, at + maxChunkBytes);
     }

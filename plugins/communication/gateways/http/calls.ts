@@ -416,7 +416,7 @@ export class HttpCalls implements AsyncDisposable {
       const { input, upload } = await call.atMost(
         Math.min(left(), inputMs),
         `${subject}: timed out reading the request body`,
-        readInput(request, headers, target),
+        readInput(request, headers, target, this.#host),
       );
       if (headers.leaseId) return this.#renewLease(request, headers, caller, input, call);
       all.signal = call.signal;
