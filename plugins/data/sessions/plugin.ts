@@ -60,7 +60,7 @@ const plugin: Plugin<Sessions> = definePlugin({
       (module) => module.startServer(scope, hosting.current!),
       hosting,
     );
-    const admission = new QueryAdmission(host);
+    const admission = scope.own(new QueryAdmission(host));
     const indexes = new IndexClient({ host, log, open: openShards, admission, signal });
     const bulk: BulkDependencies = { host, open: openShards, filterOf: declaredFilter };
     const history = startHistoryClient(scope, openShards);

@@ -27,12 +27,10 @@ const plugin: Plugin<Shards> = definePlugin({
   async setup(scope): Promise<Shards> {
     const { needs, host, signal, own, contribute } = scope;
     const { services, log, identity } = needs;
-    const answerLocally = async (body: Uint8Array, ended: AbortSignal): Promise<Uint8Array> =>
-      await (hosting.current ?? await hosting.get()).answer(identity.self, body, ended);
     const readDirectly: ReadDirectly = async (request, ended) =>
       await (hosting.current ?? await hosting.get()).readDirectly(request, ended);
     const deadlines = own(new Deadlines(host));
-    const open = shardOpener({ ...needs, host, deadlines, signal, answerLocally, readDirectly });
+    const open = shardOpener({ ...needs, host, deadlines, signal, readDirectly });
     contribute(sessionBranches, transactionalSessions({ host, services, log }));
     const hosting: Shards["hosting"] = await deferOnClient(
       scope,

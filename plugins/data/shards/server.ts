@@ -20,7 +20,6 @@ import {
   sessionRoutes,
   timerLagMetric,
 } from "./admin/telemetry.ts";
-import { dataHandler } from "./hosting/request_server.ts";
 import { ShardHost } from "./hosting/shard_host.ts";
 import { outboxReceivers } from "./outbox/receiver.ts";
 import { QueryScheduler } from "./queries/query_scheduler.ts";
@@ -40,7 +39,7 @@ export function startServer(scope: ShardsScope, open: OpenShards): ShardHost {
       host,
       signal,
       self: () => identity.self,
-      queries: new QueryScheduler(host),
+      queries: own(new QueryScheduler(host)),
       memoryLimitBytes: needs.settings?.memoryLimitBytes,
       isRunning: (run) => isRunning([...engines][0], run),
       isBeingLoaded: async (type, signal) =>
@@ -53,7 +52,7 @@ export function startServer(scope: ShardsScope, open: OpenShards): ShardHost {
     if (signal.aborted) return;
     host.log.warn("Could not rewrite the stored sessions for the state key.", errorFields(error));
   });
-  own(needs.peers.handle(messageTypes["sessions.data"], dataHandler(hosting.answer)));
+  own(needs.peers.handle(messageTypes["sessions.data"], hosting.dataHandler));
   own(log.onDropped((...args) => hosting.erase(...args)));
   contribute(nativeMemory, () => store.memoryBytes);
   contribute(reloadGuards, {

@@ -10,6 +10,7 @@ import {
   type HealthReport,
   type Host,
   type HostSessionOptions,
+  type MessageHandler,
   MycnetError,
   type ReadinessProbe,
   type SessionDefinition,
@@ -25,12 +26,7 @@ import { ShardDatabases } from "../store/mod.ts";
 import type { ShardType } from "../term/shard_type.ts";
 import { FeatureRegistry } from "./feature_registry.ts";
 import { HostedType, type HostedTypeDependencies, type TypeStatistics } from "./hosted_type.ts";
-import {
-  answer,
-  type AnswerRequest,
-  resultsOf,
-  type ServerDependencies,
-} from "./request_server.ts";
+import { dataHandler, resultsOf, type ServerDependencies } from "./request_server.ts";
 
 /**
  * After a start, or after a type has stopped, a missing type may still return for this long, in ms.
@@ -57,9 +53,9 @@ export class ShardHost implements AsyncDisposable {
   readonly features: FeatureRegistry = new FeatureRegistry();
   readonly #node: ShardHostDependencies;
   readonly #hosted = new Map<HostedType, Hosting>();
-  /** Answers a request for the data of this node's shards. */
-  readonly answer: AnswerRequest;
-  /** Like `answer`, for this node's own reads, which need no encoding. */
+  /** Answers the requests for the data of this node's shards. */
+  readonly dataHandler: MessageHandler;
+  /** Answers this node's own reads, which need no encoding. */
   readonly readDirectly: ReadDirectly;
   /** True while the sessions plugin reports `health` under its own name, which programs rely on. */
   isReportedBySessions = false;
@@ -71,7 +67,7 @@ export class ShardHost implements AsyncDisposable {
     this.#settlesAtMs = node.host.now() + settleMs;
     this.store = new ShardDatabases(node);
     const server = { ...node, hosting: this };
-    this.answer = (from, body, signal) => answer(server, from, body, signal);
+    this.dataHandler = dataHandler(server);
     this.readDirectly = (request, signal) => resultsOf(server, node.self(), request, signal);
   }
 

@@ -14,11 +14,13 @@ import {
   CallError,
   codeOf,
   currentCall,
+  type Deadline,
+  Deadlines,
   FairShareQuota,
   type Host,
+  MycnetError,
   onAbort,
   statedReason,
-  type Timer,
   withCallSignal,
 } from "../../../../core/mod.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
@@ -88,13 +90,23 @@ export function tooManyQueries({ kind }: QueryRequest, outcome: string): CallErr
 }
 
 /** Limits the concurrent queries of each kind. */
-export class QueryAdmission {
+export class QueryAdmission implements Disposable {
   readonly #host: Host;
+  /** A timer of the host for each query would cost more than the rest of its admission. */
+  readonly #deadlines: Deadlines;
   readonly #gates = new LruCache<Gate>(maxKinds);
   readonly #waitingQuota = new FairShareQuota(2 * maxWaiting);
+  #isClosed = false;
 
   constructor(host: Host) {
     this.#host = host;
+    this.#deadlines = new Deadlines(host);
+  }
+
+  /** Refuses the queries that have not started. */
+  [Symbol.dispose](): void {
+    this.#isClosed = true;
+    this.#deadlines[Symbol.dispose]();
   }
 
   /**
@@ -107,7 +119,9 @@ export class QueryAdmission {
     // For a query that waits, the slot that admits it counts it in `running`.
     if (gate.running < gate.limit.value) gate.running++;
     else leftMs -= await this.#waitForSlot(gate, request);
-    using slot = new Slot(this.#host, gate, leftMs);
+    using slot = new Slot(this.#deadlines, gate, leftMs);
+    if (this.#isClosed) throw new MycnetError("closed", "this node is stopping or reloading");
+    slot.releaseIfStalled();
     const sinceMs = this.#host.now();
     const runningAtStart = gate.running;
     const concurrency = (): number => Math.max(runningAtStart, gate.running);
@@ -165,16 +179,23 @@ export class QueryAdmission {
 class Slot implements AdmittedQuery, Disposable {
   readonly leftMs: number;
   readonly #gate: Gate;
-  readonly #timer: Timer;
+  readonly #deadlines: Deadlines;
+  #stallCheck: Deadline | undefined;
   #hasProgressed = false;
   #isHeld = true;
 
-  constructor(host: Host, gate: Gate, leftMs: number) {
+  constructor(deadlines: Deadlines, gate: Gate, leftMs: number) {
     this.leftMs = leftMs;
     this.#gate = gate;
-    this.#timer = host.every(stalledMs, () => {
-      if (!this.#hasProgressed) this[Symbol.dispose]();
-      this.#hasProgressed = false;
+    this.#deadlines = deadlines;
+  }
+
+  /** Releases the slot after the first `stalledMs` in which its query makes no progress. */
+  releaseIfStalled(): void {
+    this.#hasProgressed = false;
+    this.#stallCheck = this.#deadlines.add(stalledMs, () => {
+      if (this.#hasProgressed) this.releaseIfStalled();
+      else this[Symbol.dispose]();
     });
   }
 
@@ -184,7 +205,7 @@ class Slot implements AdmittedQuery, Disposable {
 
   [Symbol.dispose](): void {
     const gate = this.#gate;
-    this.#timer[Symbol.dispose]();
+    this.#stallCheck?.cancel();
     if (this.#isHeld) gate.running--;
     this.#isHeld = false;
     while (gate.running < gate.limit.value && gate.waiting.size > 0) {

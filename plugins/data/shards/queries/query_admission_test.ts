@@ -59,24 +59,29 @@ Deno.test("a random mix of near and distant shards is not taken for queueing", (
 
 Deno.test("a caller's waiting queries are bounded, and stalled ones free their slots", async () => {
   const timer = { [Symbol.dispose]() {} };
-  const stallChecks = [];
-  const every = (_ms, check) => {
-    stallChecks.push(check);
+  let nowMs = 0;
+  let fireFirstTimer;
+  const after = (_ms, fire) => {
+    fireFirstTimer ??= fire;
     return timer;
   };
-  const admission = new QueryAdmission({ now: () => 0, after: () => timer, every });
+  // The waiting queries' own timers are set later than the one that notices stalls.
+  const admission = new QueryAdmission({ now: () => nowMs, after });
   const request = { kind: "counts", caller: "flood", timeoutMs: 1000 };
   const stall = () => admission.run(request, () => new Promise(() => {}));
-  for (let left = new ConcurrencyLimit().value + maxWaiting; left > 0; left--) stall();
+  for (let left = new ConcurrencyLimit().value; left > 0; left--) stall();
+  await Promise.resolve();
+  for (let left = maxWaiting; left > 0; left--) stall();
   await assert.rejects(stall(), { code: "overloaded" });
   const quiet = admission.run({ ...request, caller: "quiet" }, () => Promise.resolve(1));
-  for (const check of stallChecks.slice(0, 2)) check();
+  nowMs = 1100;
+  fireFirstTimer();
   assert.equal(await quiet, 1);
 });
 
 Deno.test("a client begins no listing while its later pages wait, but another does", async () => {
   const timer = () => ({ [Symbol.dispose]() {} });
-  const admission = new QueryAdmission({ now: () => 0, after: timer, every: timer });
+  const admission = new QueryAdmission({ now: () => 0, after: timer });
   const first = ownQuery("listings", 1000);
   await assert.rejects(admission.run(first, () => Promise.reject({ code: "overloaded" })));
   const later = ownQuery("listings", 1000, undefined, true);
@@ -89,4 +94,11 @@ Deno.test("a client begins no listing while its later pages wait, but another do
   );
   assert.equal(order.at(-1), first);
   assert.ok(order.indexOf(quiet) < 6);
+});
+
+Deno.test("a query is refused after its plugin has stopped", async () => {
+  const admission = new QueryAdmission({ now: () => 0 });
+  admission[Symbol.dispose]();
+  const refused = admission.run(ownQuery("counts", 1000), () => assert.fail("it has run"));
+  await assert.rejects(refused, { code: "closed", message: /stopping/ });
 });

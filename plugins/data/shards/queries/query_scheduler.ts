@@ -24,7 +24,7 @@ export type QueryStep = <T>(work: () => T, laterMs?: number) => Promise<Awaited<
 export type RunQuery = <T>(kind: string, query: (step: QueryStep) => Promise<T>) => Promise<T>;
 
 /** The queries of all types on one host. */
-export class QueryScheduler {
+export class QueryScheduler implements Disposable {
   readonly #host: Host;
   readonly #admission: QueryAdmission;
   readonly #slicer: TimeSlicer;
@@ -33,6 +33,10 @@ export class QueryScheduler {
     this.#host = host;
     this.#slicer = new TimeSlicer(host);
     this.#admission = new QueryAdmission(host);
+  }
+
+  [Symbol.dispose](): void {
+    this.#admission[Symbol.dispose]();
   }
 
   /**

@@ -56,6 +56,7 @@ export class Connection {
   constructor(host: Host, providers: Providers, signal: AbortSignal) {
     this.host = host;
     this.#admission = new QueryAdmission(host);
+    signal.addEventListener("abort", () => this.#admission[Symbol.dispose]());
     this.signal = signal;
     this.#providers = providers;
   }
