@@ -262,6 +262,8 @@ export interface PeerLink {
   readonly tags: Readonly<Record<string, string>>;
   /** The link's status and statistics. */
   readonly info: LinkInfo;
+  /** The `roundTripMs` of `info`, for a caller that needs none of the other statistics. */
+  readonly roundTripMs?: number | undefined;
   /** True while the link accepts new messages: it is up, not draining and not unhealthy. */
   readonly usable: boolean;
   /** True while the send queue is full. Await `writable` before queuing more. */

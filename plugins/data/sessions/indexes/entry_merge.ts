@@ -68,7 +68,9 @@ class Heads {
     const heads = this.#heads;
     const at = this.#placeOf(head.order);
     if (heads[at]?.order !== head.order) this.#positions++;
-    heads.splice(at, 0, head);
+    // `splice` takes several times as long for the few heads of a usual query.
+    for (let to = heads.length; to > at; to--) heads[to] = heads[to - 1];
+    heads[at] = head;
     if (this.#positions <= this.#limit) return;
     // Drop all heads at the latest position.
     const { order } = heads[0];

@@ -8,9 +8,9 @@
 import { recordRow, viewRecord } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
 import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
+import { listedTimerOf } from "../../shards/records/reads.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import { byOrder } from "../../shards/rows/row_order.ts";
-import { isParked } from "../../shards/rows/stored_timers.ts";
 import { rangeFromTuple, type RangeTuple } from "./encoding.ts";
 import { mergeScans } from "./entry_merge.ts";
 import { countScan, isPresent, prefetchScans, walkScan } from "./entry_scans.ts";
@@ -46,6 +46,15 @@ interface FirstEntries {
   readonly total?: number | undefined;
 }
 
+/** Where the session of an entry is stored. */
+interface SessionRow {
+  readonly part: Part;
+  readonly position: string;
+  readonly key: string;
+  /** The key of its record's row. */
+  readonly row: string;
+}
+
 /** Returns the first sessions of some shards. */
 export async function readPage(
   open: OpenQuery,
@@ -59,14 +68,17 @@ export async function readPage(
   while (true) {
     const applied = parts.map((it) => it.copy.applied);
     const first = await findFirst(scans, input, step);
-    await prefetchSessions(first.entries);
+    const rows = first.entries.map(rowOf);
+    await allPending(rows.slice(0, maxPrefetched), (it) => it.part.copy.prefetch(it.row));
     const { items, hasMore } = await step(() => {
       parts.forEach(checkUnchanged);
       const hasNoWrite = parts.every((it, at) => it.copy.applied === applied[at]);
       // A slow merge would block calls, so it is repeated only if one of its entries is gone.
       const isValid = hasNoWrite ||
         (!isQuickToMerge(scans, input) && first.entries.every(isPresent));
-      return pageOf(isValid ? first : mergeFirst(scans, input.limit), input);
+      if (isValid) return pageOf(rows, first.hasMore, input);
+      const again = mergeFirst(scans, input.limit);
+      return pageOf(again.entries.map(rowOf), again.hasMore, input);
     });
     // A copy that lags reads the page again, once it has the last changes of these sessions.
     if (await query.catchUpWith?.(items)) continue;
@@ -189,32 +201,29 @@ export function scansOf(
   return parts.map((part) => ({ part, range, isBackward: input.isBackward }));
 }
 
-function prefetchSessions(entries: readonly Entry[]): Promise<unknown> | undefined {
-  return allPending(
-    entries.slice(0, maxPrefetched),
-    (it) => it.part.copy.prefetch(recordRow(sessionIn(it.position))),
-  );
+function rowOf({ part, position }: Entry): SessionRow {
+  const key = sessionIn(position);
+  return { part, position, key, row: recordRow(key) };
 }
 
-/** Reads the sessions of some entries, up to `pageBytes`. */
-function pageOf({ entries, hasMore }: FirstEntries, input: PageInput): HostPage {
+/** Reads some sessions, up to `pageBytes`. */
+function pageOf(rows: readonly SessionRow[], hasMore: boolean, input: PageInput): HostPage {
   const items: HostPage["items"][number][] = [];
   let bytes = 0;
-  for (const entry of entries) {
+  for (const row of rows) {
     if (bytes >= pageBytes) return { items, hasMore: true };
-    const session = listedSession(entry, input);
+    const session = listedSession(row, input);
     const [, stateBytes] = session;
     bytes += stateBytes;
-    items.push([entry.position, session]);
+    items.push([row.position, session]);
   }
   return { items, hasMore };
 }
 
-function listedSession({ part, position }: Entry, input: PageInput): ListedSession {
+function listedSession({ part, key, row }: SessionRow, input: PageInput): ListedSession {
   const { type, copy } = part;
   const { name, fields } = input;
-  const key = sessionIn(position);
-  const value = copy.peek(recordRow(key));
+  const value = copy.peek(row);
   if (value === undefined) {
     const message = `${labelOf(type.name, { name })} has an entry without a session`;
     throw new MycnetError("corrupted", message, {
@@ -222,12 +231,8 @@ function listedSession({ part, position }: Entry, input: PageInput): ListedSessi
     });
   }
   const { state, stateVersion, changedAt = 0, timers } = viewRecord(value);
-  const listed = timers.map((timer) => {
-    const { name: timerName, due, method, failures } = timer;
-    return [timerName, due, method, failures, isParked(timer)] as const;
-  });
   // `migrate` needs the whole of an older state.
   const isCut = fields !== undefined && stateVersion === input.stateVersion;
   const sent = isCut ? cutState(state, fields) : state;
-  return [key, state.length, changedAt, listed, stateVersion, sent];
+  return [key, state.length, changedAt, timers.map(listedTimerOf), stateVersion, sent];
 }

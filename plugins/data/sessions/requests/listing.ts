@@ -175,27 +175,38 @@ export function entryOf(
   definition: SessionDefinition,
   session: ListedSession,
 ): SessionEntry<unknown> {
-  const entry = wholeEntryOf(definition, session);
-  if (entry.state === undefined || !isTable(definition)) return entry;
-  return { ...entry, state: visibleRecord(definition.session.state, entry.state) };
+  if (!isTable(definition)) return wholeEntryOf(definition, session);
+  const stored = decodedStateOf(definition, session);
+  const state = stored === undefined ? undefined : visibleRecord(definition.session.state, stored);
+  return entryWithState(session, state);
 }
 
 /** Returns a listed session with all its stored fields. */
 export function wholeEntryOf(
-  { name, session: { state: schema, stateVersion: expected = 1 } }: SessionDefinition,
-  [key, bytes, changedAt, timers, stateVersion, state]: ListedSession,
+  definition: SessionDefinition,
+  session: ListedSession,
 ): SessionEntry<unknown> {
-  if (state !== undefined && stateVersion !== expected) {
-    const message = `${name}/${key} has state version ${stateVersion} on its host, but this ` +
-      `program has version ${expected}`;
-    const remedy = "Finish the deploy, or list with states: false.";
-    throw needsNewerCode(message, remedy);
-  }
-  const decoded = state && decodeState(state);
-  if (decoded !== undefined) fillDefaults(schema, decoded);
+  const state = decodedStateOf(definition, session);
+  if (state !== undefined) fillDefaults(definition.session.state, state);
+  return entryWithState(session, state);
+}
+
+/** @throws `unavailable` if the state has another version than the definition. */
+function decodedStateOf(definition: SessionDefinition, session: ListedSession): unknown {
+  const [key, _bytes, _changedAt, _timers, stateVersion, state] = session;
+  if (state === undefined) return undefined;
+  const { stateVersion: expected = 1 } = definition.session;
+  if (stateVersion === expected) return decodeState(state);
+  const message = `${definition.name}/${key} has state version ${stateVersion} on its host, but ` +
+    `this program has version ${expected}`;
+  throw needsNewerCode(message, "Finish the deploy, or list with states: false.");
+}
+
+function entryWithState(session: ListedSession, state: unknown): SessionEntry<unknown> {
+  const [key, bytes, changedAt, timers] = session;
   return {
     key,
-    state: decoded,
+    state,
     bytes,
     changedAt: changedAt === 0 ? undefined : new Date(changedAt),
     timers: timers.length,

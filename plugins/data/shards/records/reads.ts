@@ -25,7 +25,7 @@ import type {
   PageQuery,
   RecordReads,
 } from "../requests/requests.ts";
-import { keyOrder, rowPrefix } from "../rows/row_keys.ts";
+import { keyOfRecord, keyOrder, rowPrefix } from "../rows/row_keys.ts";
 import {
   allRows,
   byOrder,
@@ -250,7 +250,7 @@ async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {
       ? record.timers.filter((it) => isLate(it, time))
       : record.timers;
     if (query.hasLateTimer && timers.length === 0) continue;
-    const key = sessionOfRow(row.key)!;
+    const key = keyOfRecord(row.key);
     const listedTimers = timers.map(listedTimerOf);
     const needsMigration = migrates && record.stateVersion < hostedVersion;
     const { stateVersion, state } = needsMigration ? await source.migrate(key, record) : record;
@@ -271,7 +271,8 @@ function isLate(timer: StoredTimer, time: number): boolean {
   return due <= time || failures > 0 || isParked(timer);
 }
 
-function listedTimerOf(timer: StoredTimer): ListedTimer {
+/** Returns a timer as a listing shows it. */
+export function listedTimerOf(timer: StoredTimer): ListedTimer {
   const { name, due, method, failures } = timer;
   return [name, due, method, failures, isParked(timer)];
 }
