@@ -25,7 +25,6 @@ import type {
 } from "../../shards/requests/type_shards.ts";
 import type { ShardIndex } from "./catalog.ts";
 import type { RangeTuple } from "./encoding.ts";
-import type { HostSamples, SamplesInput } from "./sampled_offsets.ts";
 import type { IndexSpec, StateLevel } from "./spec.ts";
 
 /** The longest wait of a feed's poll, in ms. */
@@ -70,6 +69,25 @@ export interface HostPositions extends ScanResult {
   readonly items: readonly (readonly [position: string, term: number])[];
   readonly hasMore: boolean;
   /** Always empty. Release 10 needs the field. */
+  readonly confirmed: readonly [];
+}
+
+/** A request for every `stride`-th position of each shard, up to `limit` of them. */
+export interface SamplesInput extends ScanInput {
+  readonly stride: number;
+}
+
+/** The samples of one shard. */
+export interface ShardSamples {
+  readonly shard: number;
+  readonly positions: readonly string[];
+  /** The number of its entries, if they have all been read. */
+  readonly count: number | undefined;
+}
+
+/** The samples of a host's shards. */
+export interface HostSamples extends ScanResult {
+  readonly samples: readonly ShardSamples[];
   readonly confirmed: readonly [];
 }
 
