@@ -4,6 +4,7 @@
  */
 import { inCleanContext, MycnetError, raceTimeout, textOf } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
 import { unknownFieldsOf } from "../../../shared/records/unknown_fields.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import type { VersionedState } from "../requests/states.ts";
@@ -17,29 +18,34 @@ export interface AcceptedState extends VersionedState {
   readonly unknownFields?: readonly string[] | undefined;
 }
 
-/** Checks a state with this host's code. @throws `invalid_argument` if the type refuses it. */
-export async function checkHere(
+/**
+ * Checks a state with this host's code. Returns a promise only if that code is asynchronous.
+ * @throws `invalid_argument` if the type refuses it.
+ */
+export function checkHere(
   type: SessionType,
   key: string,
   given: VersionedState,
   namesUnknownFields: boolean,
   isEdited: boolean,
-): Promise<AcceptedState> {
+): Eventual<AcceptedState> {
   const { stateVersion } = type;
-  const inTime = <T>(work: () => T | Promise<T>): T | Promise<T> => {
-    const result = inCleanContext(work);
-    if (!(result instanceof Promise)) return result;
-    return raceTimeout(type.host, convertMs, result, () => {
-      throw new Error(`migrate or the schema did not return within ${convertMs} ms`);
-    });
+  const described = (state: Uint8Array): Eventual<AcceptedState> => {
+    if (!namesUnknownFields) return { stateVersion, state };
+    const names = unknownFieldsOf(type.definition.session.state, decodeState(state));
+    return andThen(names, (it) => ({ stateVersion, state, unknownFields: it && [...it] }));
   };
   try {
-    const state = await inTime(() => type.accept(key, given, isEdited));
-    if (!namesUnknownFields) return { stateVersion, state };
-    const schema = type.definition.session.state;
-    const names = await inTime(() => unknownFieldsOf(schema, decodeState(state)));
-    return { stateVersion, state, unknownFields: names && [...names] };
+    const accepted = inCleanContext(() => andThen(type.accept(key, given, isEdited), described));
+    if (!(accepted instanceof Promise)) return accepted;
+    return raceTimeout(type.host, convertMs, accepted, () => {
+      throw new Error(`migrate or the schema did not return within ${convertMs} ms`);
+    }).catch(refuse);
   } catch (error) {
-    throw new MycnetError("invalid_argument", textOf(error));
+    return refuse(error);
   }
+}
+
+function refuse(error: unknown): never {
+  throw new MycnetError("invalid_argument", textOf(error));
 }

@@ -39,7 +39,8 @@ export async function convertHere(
 /** Returns the conversion for an operator's states, for an index, or for a plain read. */
 function converterOf(type: SessionType, input: ConvertInput): StateConverter | undefined {
   if (input.isSupplied) {
-    return (given) => checkHere(type, given.key, given, true, given.basis !== undefined);
+    return async (given) =>
+      await checkHere(type, given.key, given, true, given.basis !== undefined);
   }
   if (input.index !== undefined) return type.indexing?.converter(type, input);
   return async (stored) => {

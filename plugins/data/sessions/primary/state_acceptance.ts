@@ -1,5 +1,6 @@
 /** Checks a state that an operator supplies against a type's code, and stores nothing. */
 import { MycnetError, partsOf } from "../../../../core/mod.ts";
+import type { Eventual } from "../../../shared/records/eventual.ts";
 import { convertStates } from "../requests/state_conversion.ts";
 import type { VersionedState } from "../requests/states.ts";
 import { type AcceptedState, checkHere } from "./local_check.ts";
@@ -21,23 +22,24 @@ export interface CheckOptions {
  * dry run must not move the shard, since calls would then store newer states, so it asks that host.
  * @throws `invalid_argument` if the type refuses the state.
  */
-export async function checkState(
+export function checkState(
   primary: SessionPrimary,
   key: string,
   given: VersionedState,
   { dryRun = false, namesUnknownFields = false, isEdited = false }: CheckOptions = {},
-): Promise<AcceptedState> {
+): Eventual<AcceptedState> {
   const { type, term } = primary;
   const neededVersion = Math.max(given.stateVersion, term.recordOf(key)?.stateVersion ?? 0);
   const needsNewerCode = neededVersion > type.stateVersion;
   if (needsNewerCode && dryRun) {
-    const accepted = await checkOnNewerHost(primary, key, given, neededVersion, isEdited);
-    if (accepted !== undefined) return accepted;
-  } else if (needsNewerCode) {
+    return checkOnNewerHost(primary, key, given, neededVersion, isEdited)
+      .then((accepted) => accepted ?? checkHere(type, key, given, namesUnknownFields, isEdited));
+  }
+  if (needsNewerCode) {
     const isMoving = term.primary.requestNewerHost();
     if (isMoving) throw term.notOwner(false);
   }
-  return await checkHere(type, key, given, namesUnknownFields, isEdited);
+  return checkHere(type, key, given, namesUnknownFields, isEdited);
 }
 
 /** Returns undefined if no host has that version. */

@@ -134,17 +134,39 @@ export function busy(what: string): CallError {
   return new CallError("unavailable", message);
 }
 
+/** A class, since V8 is slow to create a literal with a computed method. */
+class HeldLock implements Disposable {
+  readonly #term: Term;
+  readonly #key: string;
+
+  constructor(term: Term, key: string) {
+    this.#term = term;
+    this.#key = key;
+  }
+
+  [Symbol.dispose](): void {
+    this.#term.locks.release(this.#key);
+  }
+}
+
+/** Takes a key's lock if it is free. */
+export function tryLockKey({ term }: Primary, key: string): Disposable | undefined {
+  if (term.locks.isHeld(key)) return undefined;
+  term.locks.acquire(key);
+  return new HeldLock(term, key);
+}
+
 /**
  * Takes a key's lock, in line with its calls. @throws `unavailable` after {@linkcode lockWaitMs}.
  */
 export async function lockKey({ term }: Primary, key: string): Promise<Disposable> {
-  const release = (): void => term.locks.release(key);
   const turn = term.locks.acquire(key);
   if (turn !== undefined) {
     await term.beforeDeadline(turn, lockWaitMs, () => {
-      turn.then(release); // The place in line cannot be given up, so the lock is passed on.
+      // The place in line cannot be given up, so the lock is passed on.
+      turn.then(() => term.locks.release(key));
       return busy("the session");
     });
   }
-  return { [Symbol.dispose]: release };
+  return new HeldLock(term, key);
 }
