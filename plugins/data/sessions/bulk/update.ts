@@ -16,11 +16,15 @@ import {
   type SessionDefinition,
   textOf,
 } from "../../../../core/mod.ts";
-import { unknownFieldsOf } from "../../../shared/records/unknown_fields.ts";
+import { hasStrippedFields, unknownFieldsOf } from "../../../shared/records/unknown_fields.ts";
 import { retiredIn } from "../../../shared/fields/gaps.ts";
 import { issuesOfChange } from "../../../shared/records/caller_rules.ts";
 import { runSteps, settled, type Steps } from "../../../shared/records/eventual.ts";
-import { parseKnown, withUnretiredFields } from "../../../shared/records/known_fields.ts";
+import {
+  knownPart,
+  parseKnown,
+  withUnretiredFields,
+} from "../../../shared/records/known_fields.ts";
 import type { PlannedWrite } from "./writer.ts";
 
 /** Returns the bytes of a state. */
@@ -54,13 +58,15 @@ export async function planUpdate(
   key: string,
   state: unknown,
 ): Promise<PlannedWrite | undefined> {
-  const schema = definition.session.state;
+  const { state: schema, stateVersion = 1 } = definition.session;
   const before = encodeState(state);
+  // A table's record keeps the stored fields that this schema does not declare, unless retired.
+  const keepsFields = isTable(definition) &&
+    hasStrippedFields(state, await knownPart(schema, state));
   const session = { key, state };
   const result = await update(state, session);
-  // A table's record keeps the stored fields that this schema does not declare, unless retired.
   const isRetired = retiredIn("update", definition.retiredFields);
-  const updated = isTable(definition)
+  const updated = keepsFields
     ? await withUnretiredFields(schema, session.state, decode(before), isRetired)
     : session.state;
   const after = encodeState(updated);
@@ -68,8 +74,10 @@ export async function planUpdate(
     if (!isCopyOf(session.state, result)) return undefined;
     return { key, reason: "update returned a copy; change the state in place instead" };
   }
-  // Other code may have stored unknown fields, so only a newly added one is a mistake.
   const unknownAfter = await unknownFieldsOf(schema, session.state);
+  const matchesSchema = unknownAfter?.size === 0;
+  if (matchesSchema) return { key, stateVersion, state: after };
+  // Other code may have stored unknown fields, so only a newly added one is a mistake.
   if (unknownAfter?.size) {
     const unknownBefore = await unknownFieldsOf(schema, decode(before));
     const [added] = unknownBefore ? unknownAfter.difference(unknownBefore) : [];
