@@ -175,10 +175,8 @@ export interface SessionCallContext extends CallContext {
 
 /** A table's record that was read without a call. */
 export interface DirectRecord {
-  /** Undefined if the key has none. */
-  readonly record: unknown;
-  /** Its stored size. */
-  readonly bytes: number;
+  /** The encoded record, or undefined if the key has none. */
+  readonly state: Uint8Array | undefined;
   /** Set if the caller gets the record only after this, so that other work has its turn. */
   readonly pause: Promise<void> | undefined;
 }

@@ -4,24 +4,19 @@
  *
  *     entry   = version time count row* receipt*
  *     row     = key (0 | 1 due value)
- *     receipt = client sequence acknowledged expires result
+ *     receipt = client sequence acknowledged expires (0 result | row-number)
  *
- * A row has 0 if it is deleted. fields.ts encodes the fields, and receipts.ts explains receipts.
+ * A row has 0 if it is deleted. The result of a table's update is the state that it stores, so its
+ * receipt has only the number of that row, counted from 1. An entry of version 1 has no such
+ * number, and no 0 before a result. fields.ts encodes the fields, and receipts.ts explains receipts.
  */
 import { FieldReader, FieldWriter } from "./fields.ts";
+import { decodeRecord, type Row } from "./record.ts";
 
-/** The version of the entry format. */
-export const changeVersion = 1;
-
-/** A write to one row. */
-export interface Row {
-  /** The row's key within its shard. */
-  readonly key: string;
-  /** The new value, or undefined to delete the row. */
-  readonly value: Uint8Array | undefined;
-  /** The wall-clock time at which the primary has to look at the row again, or 0 for never. */
-  readonly due: number;
-}
+/** The version of entries in which each receipt has its result. */
+const plainVersion = 1;
+/** The version of entries with row numbers. The shard store uses the versions between the two. */
+export const numberedVersion = 5;
 
 /** The result of a call that changed a session. */
 export interface Receipt {
@@ -35,6 +30,8 @@ export interface Receipt {
   readonly expires: number;
   /** The encoded result. */
   readonly result: Uint8Array;
+  /** The key of the record whose state, as the same change writes it, is the result. */
+  readonly stateOf?: string | undefined;
 }
 
 /** Row writes that take effect together. */
@@ -51,43 +48,75 @@ export interface Change {
 
 const writer = new FieldWriter();
 
-/** Encodes a change as a log entry. The bytes are valid only until the next call. */
-export function encodeChange({ time, rows, receipt, moreReceipts }: Change): Uint8Array {
-  writer.start().count(changeVersion).number(time).count(rows.length);
-  for (const { key, value, due } of rows) {
+/**
+ * Encodes a change as a log entry. The bytes are valid only until the next call.
+ * @param shortened the rows as the entry has them, if not whole. See {@linkcode decodeChange}.
+ */
+export function encodeChange(change: Change, shortened: readonly Row[] = change.rows): Uint8Array {
+  const { time, rows, receipt, moreReceipts = [] } = change;
+  const receipts = receipt === undefined ? [] : [receipt, ...moreReceipts];
+  const hasNumbers = receipts.some((it) => it.stateOf !== undefined);
+  writer.start().count(hasNumbers ? numberedVersion : plainVersion).number(time).count(rows.length);
+  for (const { key, value, due } of shortened) {
     writer.string(key);
     if (value === undefined) writer.count(0);
     else writer.count(1).number(due).bytes(value);
   }
-  if (receipt !== undefined) writeReceipt(receipt);
-  moreReceipts?.forEach(writeReceipt);
+  const numbers = new Map<string | undefined, number>();
+  if (hasNumbers) rows.forEach(({ key }, at) => numbers.set(key, at + 1));
+  for (const { client, sequence, acknowledged, expires, result, stateOf } of receipts) {
+    writer.string(client).number(sequence).number(acknowledged).number(expires);
+    const rowNumber = numbers.get(stateOf) ?? 0;
+    if (hasNumbers) writer.count(rowNumber);
+    if (rowNumber === 0) writer.bytes(result);
+  }
   return writer.finish();
 }
 
-function writeReceipt({ client, sequence, acknowledged, expires, result }: Receipt): void {
-  writer.string(client).number(sequence).number(acknowledged).number(expires).bytes(result);
-}
-
-/** Decodes a log entry. @throws {TypeError} if it is malformed or has another version. */
-export function decodeChange(entry: Uint8Array): Change {
+/**
+ * Decodes a log entry.
+ * @param restore returns the whole form of a row that the entry may have shortened.
+ * @throws {TypeError} if the entry is malformed or has another version.
+ */
+export function decodeChange(entry: Uint8Array, restore?: (row: Row) => Row): Change {
   const reader = new FieldReader(entry);
-  checkChangeVersion(reader.count());
+  const version = reader.count();
+  checkChangeVersion(version);
   const time = reader.number();
   const rows: Row[] = [];
-  for (let left = reader.count(); left > 0; left--) rows.push(readRow(reader));
-  if (reader.isAtEnd) return { time, rows, receipt: undefined };
-  const receipt = readReceipt(reader);
-  if (reader.isAtEnd) return { time, rows, receipt };
-  const moreReceipts: Receipt[] = [];
-  while (!reader.isAtEnd) moreReceipts.push(readReceipt(reader));
-  return { time, rows, receipt, moreReceipts };
+  for (let left = reader.count(); left > 0; left--) {
+    const row = readRow(reader);
+    rows.push(restore?.(row) ?? row);
+  }
+  const receipts: Receipt[] = [];
+  const valueOfRow = (rowNumber: number) => rows[rowNumber - 1]?.value;
+  while (!reader.isAtEnd) {
+    receipts.push(readReceipt(reader, version === numberedVersion ? valueOfRow : undefined));
+  }
+  const receipt = receipts.shift();
+  if (receipts.length === 0) return { time, rows, receipt };
+  return { time, rows, receipt, moreReceipts: receipts };
+}
+
+/** Returns the keys of an entry's rows, and decodes nothing else. @throws as `decodeChange`. */
+export function decodeKeys(entry: Uint8Array): string[] {
+  const reader = new FieldReader(entry);
+  checkChangeVersion(reader.count());
+  reader.skipNumber(); // time
+  const keys: string[] = [];
+  for (let left = reader.count(); left > 0; left--) {
+    keys.push(reader.string());
+    skipValue(reader);
+  }
+  return keys;
 }
 
 /** @throws {TypeError} unless this release reads entries of that version. */
 export function checkChangeVersion(version: number): void {
-  if (version === changeVersion) return;
+  if (version === plainVersion || version === numberedVersion) return;
   throw new TypeError(
-    `a session log entry has version ${version}, but this release reads only ${changeVersion}`,
+    `a session log entry has version ${version}, but this release reads only up to ` +
+      numberedVersion,
   );
 }
 
@@ -98,13 +127,29 @@ function readRow(reader: FieldReader): Row {
   return { key, value: exists ? reader.bytes() : undefined, due };
 }
 
-/** Reads the receipt at the reader's position. */
-export function readReceipt(reader: FieldReader): Receipt {
-  return {
-    client: reader.repeatedString(),
-    sequence: reader.integer(),
-    acknowledged: reader.integer(),
-    expires: reader.number(),
-    result: reader.bytes(),
-  };
+/** Skips the part of a row that follows its key. */
+export function skipValue(reader: FieldReader): void {
+  const exists = reader.count() !== 0;
+  if (!exists) return;
+  reader.skipNumber(); // due
+  reader.skipBytes();
+}
+
+/**
+ * Reads the receipt at the reader's position.
+ * @param valueOfRow returns the value of a row of the entry. Undefined if that has no row numbers.
+ */
+export function readReceipt(
+  reader: FieldReader,
+  valueOfRow: ((rowNumber: number) => Uint8Array | undefined) | undefined,
+): Receipt {
+  const client = reader.repeatedString();
+  const sequence = reader.integer();
+  const acknowledged = reader.integer();
+  const expires = reader.number();
+  const rowNumber = valueOfRow === undefined ? 0 : reader.count();
+  if (rowNumber === 0) return { client, sequence, acknowledged, expires, result: reader.bytes() };
+  const value = valueOfRow!(rowNumber);
+  if (value === undefined) throw new TypeError("a receipt names a row that its log entry lacks");
+  return { client, sequence, acknowledged, expires, result: decodeRecord(value).state };
 }

@@ -4,8 +4,15 @@
  * Nothing reads a backup's rows between checkpoints. Most entries are overwritten or acknowledged by a
  * later one within moments, so decoding each of them would mostly make garbage.
  */
-import { checkChangeVersion, readReceipt, type Receipt, type Row } from "./change.ts";
+import {
+  checkChangeVersion,
+  numberedVersion,
+  readReceipt,
+  type Receipt,
+  skipValue,
+} from "./change.ts";
 import { FieldReader } from "./fields.ts";
+import type { Row } from "./record.ts";
 
 /** The combined effect of several entries. */
 export interface MergedChanges {
@@ -20,6 +27,8 @@ export interface MergedChanges {
 /** A receipt that is not decoded yet, and the offset at which it starts. */
 interface ReceiptPlace extends Pick<Receipt, "client" | "sequence"> {
   readonly start: number;
+  /** The offsets that follow the keys of its entry's rows, if that entry has row numbers. */
+  readonly rowStarts: readonly number[] | undefined;
 }
 
 const initialBytes = 2048;
@@ -75,37 +84,45 @@ export class ChangeBuffer {
     let time = 0;
     for (let at = 0; at < ends.length; at++) {
       reader.seek(at === 0 ? 0 : ends[at - 1]);
-      reader.count(); // The version, which `add` has checked.
+      const hasNumbers = reader.count() === numberedVersion;
       time = reader.number();
-      for (let rowsLeft = reader.count(); rowsLeft > 0; rowsLeft--) scanRow(reader, lastWrites);
-      while (reader.position < ends[at]) places.push(scanReceipt(reader, acknowledged));
+      const rowStarts: number[] | undefined = hasNumbers ? [] : undefined;
+      for (let rowsLeft = reader.count(); rowsLeft > 0; rowsLeft--) {
+        lastWrites.set(reader.string(), reader.position);
+        rowStarts?.push(reader.position);
+        skipValue(reader);
+      }
+      while (reader.position < ends[at]) places.push(scanReceipt(reader, rowStarts, acknowledged));
     }
     const rows: Row[] = [];
     lastWrites.forEach((start, key) => rows.push(viewRow(key, reader.seek(start))));
     const unacknowledged = places.filter((it) => it.sequence >= acknowledged.get(it.client)!);
-    return { time, rows, receipts: unacknowledged.map((it) => readReceipt(reader.seek(it.start))) };
+    return { time, rows, receipts: unacknowledged.map((it) => receiptAt(reader, it)) };
   }
 }
 
-/** Skips a row, and notes under its key the offset that follows the key. */
-function scanRow(reader: FieldReader, lastWrites: Map<string, number>): void {
-  const key = reader.string();
-  lastWrites.set(key, reader.position);
-  const hasValue = reader.count() !== 0;
-  if (!hasValue) return;
-  reader.skipNumber(); // due
-  reader.skipBytes(); // value
-}
-
 /** Skips a receipt, and raises the sequence below which its client has acknowledged all results. */
-function scanReceipt(reader: FieldReader, acknowledged: Map<string, number>): ReceiptPlace {
+function scanReceipt(
+  reader: FieldReader,
+  rowStarts: readonly number[] | undefined,
+  acknowledged: Map<string, number>,
+): ReceiptPlace {
   const start = reader.position;
   const client = reader.repeatedString();
   const sequence = reader.integer();
   acknowledged.set(client, Math.max(reader.integer(), acknowledged.get(client) ?? 0));
   reader.skipNumber(); // expires
-  reader.skipBytes(); // result
-  return { client, sequence, start };
+  const hasResult = rowStarts === undefined || reader.count() === 0;
+  if (hasResult) reader.skipBytes();
+  return { client, sequence, start, rowStarts };
+}
+
+function receiptAt(reader: FieldReader, { start, rowStarts }: ReceiptPlace): Receipt {
+  const valueOfRow = rowStarts && ((rowNumber: number): Uint8Array | undefined => {
+    const rowStart = rowStarts[rowNumber - 1];
+    return rowStart === undefined ? undefined : viewRow("", reader.seek(rowStart)).value;
+  });
+  return readReceipt(reader.seek(start), valueOfRow);
 }
 
 /** Reads the part of a row that follows its key. */

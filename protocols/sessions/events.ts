@@ -18,8 +18,7 @@
  *     published     1    2    3  105
  */
 import { decode, encode } from "../codec/mod.ts";
-import type { Row } from "./change.ts";
-import { type EventRange, recordRow } from "./record.ts";
+import { type EventRange, recordRow, type Row } from "./record.ts";
 
 /** How many events a session retains. */
 export interface Retention {

@@ -3,14 +3,7 @@
  * that makes a retried call take effect once.
  * @module
  */
-export {
-  type Change,
-  changeVersion,
-  decodeChange,
-  encodeChange,
-  type Receipt,
-  type Row,
-} from "./change.ts";
+export { type Change, decodeChange, decodeKeys, encodeChange, type Receipt } from "./change.ts";
 export * from "./change_buffer.ts";
 export * from "./events.ts";
 export * from "./hot_keys.ts";

@@ -16,9 +16,18 @@
  * The first byte of each part tells which part it is. The integers are big-endian.
  */
 import { decode, decodeViews, encodeShared } from "../codec/mod.ts";
-import type { Row } from "./change.ts";
 import { copyRange } from "./fields.ts";
 import { type StoredTimer, timerFromTuple, timerToTuple, type TimerTuple } from "./timers.ts";
+
+/** A write to one row. */
+export interface Row {
+  /** The row's key within its shard. */
+  readonly key: string;
+  /** The new value, or undefined to delete the row. */
+  readonly value: Uint8Array | undefined;
+  /** The wall-clock time at which the primary has to look at the row again, or 0 for never. */
+  readonly due: number;
+}
 
 /** The numbers under which a session's events are stored. They only rise, even across a restore. */
 export interface EventRange {

@@ -15,6 +15,7 @@ import {
 } from "../../../core/mod.ts";
 import { Semaphore } from "../../shared/collections/semaphore.ts";
 import { ClusterClock, withAgreedTime } from "../../shared/node/cluster_clock.ts";
+import { formatOf } from "../../shared/shards/layout.ts";
 import { sessionBulkRoutes } from "./bulk/routes.ts";
 import { bulkFeature } from "./bulk/shard_writes.ts";
 import { expiryHealth, HostRules } from "./expiry/host_rules.ts";
@@ -104,7 +105,8 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
       if (!isSessionType(definition)) {
         throw new MycnetError("invalid_argument", "host: expected a definition from defineSession");
       }
-      const type = new SessionType(definition, handlers, typeDependencies);
+      const clusterFormat = (): number => formatOf(log.routes(definition.name));
+      const type = new SessionType(definition, handlers, { ...typeDependencies, clusterFormat });
       const hostRules = new HostRules(type, { log, open });
       rulesByType.set(type, hostRules);
       const code = sessionCode(type, {

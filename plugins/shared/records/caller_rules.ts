@@ -7,7 +7,6 @@ import {
   parseWhole,
   type SchemaResult,
 } from "../../../core/mod.ts";
-import { settled, type Steps } from "./eventual.ts";
 import { parseKnown } from "./known_fields.ts";
 
 type Issues = NonNullable<SchemaResult<unknown>["issues"]>;
@@ -16,18 +15,18 @@ type Issues = NonNullable<SchemaResult<unknown>["issues"]>;
  * Returns the issues of a changed state for which the change is to blame. A field that it leaves as
  * it was may hold a value that only another version accepts, and must not keep others from changing.
  */
-export function* issuesOfChange(
+export async function issuesOfChange(
   schema: AnySchema,
   issues: Issues,
   before: unknown,
   after: unknown,
-): Steps<Issues> {
+): Promise<Issues> {
   if (before === undefined) return issues;
-  const stored = yield* settled(parseKnown(schema, before, parseWhole));
+  const stored = await parseKnown(schema, before, parseWhole);
   if (stored.issues === undefined) return issues;
   // Old problems have ended the search, and may hide those of the change.
   if (issues.some(isUncheckedRest) && !isLarge(changedValues(before, after))) {
-    issues = (yield* settled(parseKnown(schema, after, parseWhole))).issues ?? issues;
+    issues = (await parseKnown(schema, after, parseWhole)).issues ?? issues;
   }
   const storedIssues = new Set(stored.issues.map(identify));
   const isOld = (issue: Issues[number]): boolean =>

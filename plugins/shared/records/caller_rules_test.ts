@@ -17,7 +17,7 @@ for (const [name, schema] of Object.entries(schemas)) {
     const blamed = async (changes: object): Promise<string[]> => {
       const after = { ...before, ...changes };
       const { issues } = await parseValue(schema, after);
-      const { value } = issuesOfChange(schema, issues!, before, after).next();
+      const value = await issuesOfChange(schema, issues!, before, after);
       return problemsOf(value as never).map((it) => it.path);
     };
     assert.deepEqual(await blamed({ rank: 2 }), []);

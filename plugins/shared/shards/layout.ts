@@ -36,6 +36,8 @@ export interface Layouts {
 
 /** The routes of the built-in replication log. */
 export interface LayoutRoutes extends LogRoutes, Layouts {
+  /** The cluster's format. Until that is known, the oldest in which shards are hosted. */
+  readonly format: number;
   /** Returns the nodes that have an in-sync copy of a shard. */
   copiesOf(shard: number): string[];
   /** False for a memory-only log. */
@@ -74,6 +76,11 @@ export type OpenState = (
 /** Returns the layouts that some routes know. Those of another plugin know none. */
 export function layoutsOf(routes: LogRoutes): Layouts {
   return routes as LogRoutes & Layouts;
+}
+
+/** Returns the cluster's format as some routes know it. Another plugin's have no older nodes. */
+export function formatOf(routes: LogRoutes): number {
+  return (routes as Partial<LayoutRoutes>).format ?? Infinity;
 }
 
 /** True once some routes know that a layout will not serve again. @param layout a `layoutId`. */

@@ -331,3 +331,22 @@ scenario("a record whose life has ended is absent before it is deleted", once, a
     assert.equal((await node.table(type).get(method))?.name, "token");
   }
 });
+
+scenario("a timer whose update changes nothing fires once", once, async (sim) => {
+  const flags = defineTable("flag", {
+    state: z.object({ isOn: z.boolean() }),
+    methods: { plan: { input: z.void(), output: z.void() } },
+  });
+  const { node } = await start(sim, "a", (it) =>
+    it.host(flags, {
+      plan: (_, { setTimer }) =>
+        setTimer("off", { method: "update", input: { isOn: false }, after: "1s" }),
+    }));
+  const table = node.table(flags);
+  await table.put("k", { isOn: false });
+  await node.session(flags, "k").plan();
+  await sim.run(5000);
+  await table.update("k", { isOn: true });
+  await sim.run(5000);
+  assert.deepEqual(await table.get("k"), { isOn: true });
+});

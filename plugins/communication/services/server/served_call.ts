@@ -47,10 +47,11 @@ import {
 } from "../../../../core/mod.ts";
 import { affinityOf } from "../../../shared/calls/relation.ts";
 import type { IntrusiveSetMember } from "../../../shared/collections/intrusive_set.ts";
+import { EncodedResult, valueOfResult } from "../../../shared/encoding/encoded_result.ts";
 import { isFromGateway } from "../authorization/call_check.ts";
 import { GatewayRequest } from "../authorization/gateway_request.ts";
 import type { ParsedUpload } from "../items.ts";
-import { readEach } from "../sessions/served_batch.ts";
+import { notRead, readEach, readStored } from "../sessions/served_reads.ts";
 import { ServedSessionCall } from "../sessions/served_session_call.ts";
 import { fieldsOfSessionCall, isSessionCall } from "../sessions/session_wire.ts";
 import { decodeBody, encodeBodyShared, responseQueueFull } from "../wire.ts";
@@ -214,8 +215,9 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     if (this.sessionCall?.otherKeys !== undefined) this.#readEach();
     else if (this.#owner.chain.wraps(this.method.service.name, this.method.name)) {
       this.#runThroughMiddleware(input, parsed);
-    } else if (parsed === undefined) this.#parse(input);
-    else this.#invoke(parsed);
+    } else if (parsed !== undefined) this.#invoke(parsed);
+    else if (this.sessionCall === undefined) this.#parse(input);
+    else this.#readOrParse(this.sessionCall.key, input);
   }
 
   /** True if a session's host has told the caller to send this call again, later or elsewhere. */
@@ -370,8 +372,15 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
   #readEach(): void {
     this.started = true;
     const mayRead = (key: string) => this.#owner.keyRefusal(this, key) === undefined;
-    readEach(this, this.#owner.chain, this.#schemas.output!, mayRead)
-      .then((value) => this.#answer({ value }));
+    readEach(this, this.#owner.chain, mayRead)
+      .then((bytes) => this.#answer({ value: new EncodedResult(bytes) }));
+  }
+
+  #readOrParse(key: string, input: unknown): void {
+    const stored = readStored(this, key);
+    if (stored === notRead) return this.#parse(input);
+    this.started = true;
+    this.#answer({ value: stored && new EncodedResult(stored) });
   }
 
   async #runThroughMiddleware(input: unknown, known?: SchemaResult<unknown>): Promise<void> {
@@ -387,7 +396,7 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
         const parsed = known ?? await parseValue(this.#schemas.input, input);
         if (parsed.issues !== undefined) throw inputError(parsed.issues);
         this.started = true;
-        return await method.handler(parsed.value, contextOf(this));
+        return valueOfResult(await method.handler(parsed.value, contextOf(this)));
       }, unwrapped);
       this.#returned(result);
     } catch (error) {
@@ -441,7 +450,8 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
       return this.fail(badOutput(this, "output", parsed.issues));
     }
     try {
-      const body = encodeBodyShared(parsed.value, "output");
+      const { value } = parsed;
+      const body = value instanceof EncodedResult ? value.bytes : encodeBodyShared(value, "output");
       const { link } = this.#exchange;
       // A link copies the body at once, but a response that has to wait needs its own copy.
       this.respond(link === undefined || link.full ? copyOf(body) : body);

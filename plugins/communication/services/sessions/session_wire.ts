@@ -14,6 +14,7 @@
  * tells it which of the client's stored results are no longer needed.
  */
 import { z } from "zod";
+import { joinBytes } from "@mycnet/protocols/bytes";
 import {
   keyProblem,
   parseValue,
@@ -65,6 +66,26 @@ export const maxBatchKeys = 1000;
  * The result for one key of a batch: `[record]`, `[]` if there is none, or null if it was not read.
  */
 export type BatchResult = [] | [unknown] | null;
+
+/** Like {@linkcode BatchResult}, on the host: the encoded record, undefined or null. */
+export type EncodedBatchResult = Uint8Array | undefined | null;
+
+/** MessagePack's type bytes for the parts of a batch's answer. */
+const nil = Uint8Array.of(0xc0);
+const emptyList = Uint8Array.of(0x90);
+const listOfOne = Uint8Array.of(0x91);
+const list16 = 0xdc;
+
+/** Encodes a list of {@linkcode BatchResult}s, without decoding their records. */
+export function encodeBatchResults(results: readonly EncodedBatchResult[]): Uint8Array {
+  const parts: Uint8Array[] = [Uint8Array.of(list16, results.length >> 8, results.length & 0xff)];
+  for (const result of results) {
+    if (result === null) parts.push(nil);
+    else if (result === undefined) parts.push(emptyList);
+    else parts.push(listOfOne, result);
+  }
+  return joinBytes(parts);
+}
 
 /** The empty _chain_. A call's chain lists the sessions whose handlers led to it. */
 export const noChain: readonly string[] = Object.freeze([]);

@@ -28,7 +28,7 @@ import {
   type TableCaller,
 } from "../../../../core/mod.ts";
 import { withRemovals } from "../../../shared/fields/record_fields.ts";
-import { andThen, type Eventual, runSteps } from "../../../shared/records/eventual.ts";
+import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
 import { maskOf } from "../../../shared/records/field_mask.ts";
 import { fingerprintOf } from "../../../shared/records/fingerprint.ts";
 import { takeDefaults } from "../../../shared/records/state_defaults.ts";
@@ -76,9 +76,7 @@ export class TableMethod {
     const caller = { ...this.callerOf(args), mask: maskOf(this.#schema, "input") };
     if (this.#name === "update") {
       return andThen(this.#describeUpdate(caller, input, editOf(args.options)), (described) => {
-        if (shown !== undefined) {
-          return runSteps(checkUpdate(this.#schema, described, input, shown));
-        }
+        if (shown !== undefined) return checkUpdate(this.#schema, described, input, shown);
         // An empty `checked` asks the host to show the record.
         return hasRecordRules(this.#schema) ? { ...described, checked: "" } : described;
       });
@@ -91,8 +89,8 @@ export class TableMethod {
     if (record === undefined) return undefined;
     // A host that hides the record answers `{}`. Defaults must not be added: they would look
     // stored.
-    if (this.#name === "update" && isDeepStrictEqual(record, {})) return record;
-    // An update with a function first reads the record. Its `edit` carries these two to the write.
+    const isEmpty = this.#name === "update" && isPlain(record) && Object.keys(record).length === 0;
+    if (isEmpty) return record;
     const edit = this.#name === "get" ? editOf(options) : undefined;
     // An update with a function first reads the record. Its `edit` carries two things from that
     // read to the write: the record's digest, which the host then checks, and the defaults that

@@ -15,7 +15,6 @@ import {
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { withRemovals } from "../../../shared/fields/record_fields.ts";
 import { issuesOfChange } from "../../../shared/records/caller_rules.ts";
-import { settled, type Steps } from "../../../shared/records/eventual.ts";
 import { addMissingFields, takeDefaults } from "../../../shared/records/state_defaults.ts";
 import { parseKnown } from "../../../shared/records/known_fields.ts";
 
@@ -30,14 +29,14 @@ export function recordToCheckIn(details: unknown): RecordToCheck | undefined {
 
 /**
  * Returns the `TableCaller`, a call's description of its caller, with which to repeat a valid update.
- * It is a generator, so that a synchronous schema causes no wait. @throws `invalid_argument`.
+ * @throws `invalid_argument`.
  */
-export function* checkUpdate(
+export async function checkUpdate(
   schema: AnySchema,
   caller: TableCaller,
   input: unknown,
   shown: RecordToCheck,
-): Steps<TableCaller> {
+): Promise<TableCaller> {
   const stored = decodeState(shown.recordToCheck) as Fields;
   // The record as the caller sees it: with its schema's defaults for the fields that are not stored.
   addMissingFields(stored, caller.defaults);
@@ -48,11 +47,11 @@ export function* checkUpdate(
   const removed = Object.keys(changes).filter((name) => changes[name] === undefined);
   const updated = { ...stored, ...changes };
   for (const name of removed) delete updated[name];
-  const result = yield* settled(parseKnown(schema, updated));
+  const result = await parseKnown(schema, updated);
   const checked = { ...caller, defaults, checked: shown.digest };
   if (result.issues !== undefined) {
     // Only what the update causes counts. Other fields may have values of another version.
-    const issues = yield* issuesOfChange(schema, result.issues, stored, updated);
+    const issues = await issuesOfChange(schema, result.issues, stored, updated);
     if (issues.length > 0) throw inputError(issues, "the record");
     return checked;
   }

@@ -19,7 +19,6 @@ import {
   textOf,
   validateStrictly,
 } from "../../../../core/mod.ts";
-import { runSteps } from "../../../shared/records/eventual.ts";
 import { maskOf } from "../../../shared/records/field_mask.ts";
 import { keyPart } from "../../../shared/shards/paging.ts";
 import { wholeEntryOf } from "../requests/listing.ts";
@@ -261,7 +260,7 @@ async function* roundsOf(
   let bytes = 0;
   for await (const { key, state: given } of sessions) {
     try {
-      const write = await runSteps(checkedWrite(definition, key, given));
+      const write = await checkedWrite(definition, key, given);
       writes.push(write);
       if (!("reason" in write)) bytes += write.state!.length;
     } catch (error) {

@@ -5,7 +5,6 @@
 import { encode } from "@mycnet/protocols/codec";
 import { sessionLimits } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { runSteps } from "../../../shared/records/eventual.ts";
 import { Declared } from "../../../shared/records/declared.ts";
 import type { FieldMask } from "../../../shared/records/field_mask.ts";
 import { fillDefaults } from "../../../shared/records/state_defaults.ts";
@@ -44,7 +43,7 @@ export async function overwrittenRecord(
   fillDefaults(schema, before);
   const declared = mask && given.stateVersion === stateVersion ? new Declared(mask) : undefined;
   const write = { schema, sent: decodeState(given.state), declared };
-  const after = await runSteps(replacedRecord(write, decodeState(accepted.state), before));
+  const after = await replacedRecord(write, decodeState(accepted.state), before);
   return { stateVersion, state: encodeRecord(after) };
 }
 

@@ -19,7 +19,6 @@ import {
 import { hasStrippedFields, unknownFieldsOf } from "../../../shared/records/unknown_fields.ts";
 import { retiredIn } from "../../../shared/fields/gaps.ts";
 import { issuesOfChange } from "../../../shared/records/caller_rules.ts";
-import { runSteps, settled, type Steps } from "../../../shared/records/eventual.ts";
 import {
   knownPart,
   parseKnown,
@@ -36,17 +35,17 @@ export function encodeState(state: unknown): Uint8Array {
  * Returns the write of a state, or why the caller's schema refuses it. The host checks it again.
  * @param before the stored state that it was made from. Issues that this had already are ignored.
  */
-export function* checkedWrite(
+export async function checkedWrite(
   definition: SessionDefinition,
   key: string,
   given: unknown,
   before?: Uint8Array,
-): Steps<PlannedWrite> {
+): Promise<PlannedWrite> {
   const { state: schema, stateVersion = 1 } = definition.session;
   const state = encodeState(given);
-  const result = yield* settled(parseKnown(schema, given));
+  const result = await parseKnown(schema, given);
   if (result.issues === undefined) return { key, stateVersion, state };
-  const issues = yield* issuesOfChange(schema, result.issues, before && decode(before), given);
+  const issues = await issuesOfChange(schema, result.issues, before && decode(before), given);
   if (issues.length === 0) return { key, stateVersion, state };
   return { key, reason: `the state does not match its schema: ${formatIssues(issues)}` };
 }
@@ -83,7 +82,7 @@ export async function planUpdate(
     const [added] = unknownBefore ? unknownAfter.difference(unknownBefore) : [];
     if (added !== undefined) return { key, reason: `the schema has no field "${added}"` };
   }
-  return await Promise.try(runSteps, checkedWrite(definition, key, decode(after), before))
+  return await checkedWrite(definition, key, decode(after), before)
     .catch((error) => ({ key, reason: textOf(error) }));
 }
 

@@ -2,6 +2,7 @@
  * The check that a session's new state must pass before it is stored, such as that of unique
  * values.
  */
+import type { DecodedStates } from "../handlers/session_type.ts";
 import type { VersionedState } from "../requests/states.ts";
 
 /** A change of one session. */
@@ -9,6 +10,7 @@ export interface StateChange {
   readonly key: string;
   readonly before: VersionedState | undefined;
   readonly after: VersionedState;
+  readonly decoded?: DecodedStates | undefined;
   readonly transaction?: string | undefined;
   /** The call that makes it. */
   readonly call: { deadline(): number; readonly signal?: AbortSignal };

@@ -1,22 +1,6 @@
 /**
  * Runs calls on a shard's primary: in order, at most once, and answered only when committed.
- *
- * A call takes its key's lock, runs its handler on a draft, and appends the changes with a receipt.
- * The receipt holds the result, so a retry gets that result without running the handler again. The
- * lock is released before the commit, and `term.answer` then waits for the commit.
- *
- * - A pipelined call is sent before the caller's previous call has been answered. It may run ahead
- *   only if that call has a receipt, so even a pipelined call that changes nothing stores one.
- * - A permit is a gateway's authorization of a call for one state of the session. If the state has
- *   changed since, the permit is renewed before the handler runs.
- * - Claims reserve a new state's unique values, from the handler's end until the append.
- * - The `term` is this node's time as the shard's primary. `term.isChanging(key)` is true while a
- *   change of the key is not committed.
- *
- * A plain call goes through `call`, `#runLater` if it has to wait, `#runAndRelease`, `#runOnce`
- * (which answers duplicates), `run` and `store`. A timer uses only `run` and `store`, and a
- * transaction's call uses `stage`. A `turn` is the promise of a busy key's lock, and is undefined
- * if the lock was free.
+ * `call` has all the steps of a plain call. Timers reuse `run`, `admit` and `store`.
  */
 import { createHash } from "node:crypto";
 import { sameBytes } from "@mycnet/protocols/bytes";
@@ -49,7 +33,7 @@ import { kindOfWork, RecentDurations } from "../../../shared/calls/recent_durati
 import { causeOfHandler, causeOfTransaction } from "../handlers/causes.ts";
 import { Effects } from "../handlers/draft.ts";
 import { HandlerRun } from "../handlers/handler_run.ts";
-import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
+import { bytesOfResult } from "../../../shared/encoding/encoded_result.ts";
 import {
   hasOutsideEffects,
   type Invocation,
@@ -72,7 +56,7 @@ import {
   keyedResultOf,
 } from "../../shards/rows/keyed_results.ts";
 import { type Admission, admitAll } from "./admission.ts";
-import { renewPermit } from "./permits.ts";
+import { KeyLock } from "./key_lock.ts";
 import { GrowthCredit } from "./growth_credit.ts";
 import { decodeOutcome, encodeError, encodeResult } from "./stored_outcomes.ts";
 
@@ -83,9 +67,10 @@ const maxAheadBytes = 1024 * 1024;
 /** A running backup saves a state of this size before its handler runs. See `#saveForBackup`. */
 const largeStateBytes = 16 * 1024;
 
-/** A result whose answer waits until some rows of the outbox are delivered. */
-class AfterDelivery {
-  constructor(readonly result: unknown, readonly rows: readonly string[]) {}
+/** A call's result, and the outbox rows that must be delivered before its caller gets it. */
+interface Answer {
+  readonly result: unknown;
+  readonly messages: readonly string[];
 }
 
 /** The calls of one shard, on its primary. */
@@ -114,24 +99,93 @@ export class Calls {
   }
 
   /** Runs a call when its turn comes, and answers once its outcome is committed. */
-  call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
-    const turn = this.#term.locks.acquire(context.sessionCall.key);
-    const canStartNow = turn === undefined && this.#isReady(method, context.sessionCall);
-    if (canStartNow) return this.#runAndRelease(method, input, context);
-    return this.#runLater(turn, method, input, context);
+  async call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
+    const term = this.#term;
+    const { host } = this.#type;
+    const { key, chain } = context.sessionCall;
+    const arrivedMs = host.now();
+
+    using lock = new KeyLock(host, term, context);
+    await lock.acquire();
+    await term.prefetch(key);
+    this.#deleteIfExpired(key);
+    await lock.renewPermit();
+    // Handlers pause while the shard moves, but not nested ones: the move may await their parent.
+    if (chain.length === 0) await term.handlers.hold(method, context.deadline());
+    if (term.isOpen && this.#mustAwaitCommit(method, key)) await term.untilCommitted();
+    this.#checkStillWanted(context);
+    if (lock.wasBusy) this.#checkTimeLeft(method, context, arrivedMs);
+
+    const startedMs = host.now();
+    let answer: Answer;
+    try {
+      answer = await this.#runOnce(method, input, context);
+    } catch (error) {
+      return term.fail(error);
+    } finally {
+      // The key's next call may start before this one is committed.
+      lock.release();
+      context.endTurn();
+    }
+
+    await term.untilCommitted();
+    if (answer.messages.length > 0) {
+      await this.#outbox.untilDelivered(answer.messages, context.deadline());
+    }
+    if (lock.wasBusy) this.#durations.record(kindOfWork(method.name, key), startedMs, host.now());
+    return answer.result;
   }
 
-  /** True if a call that has its key's lock needs none of the waits of `#runLater`. */
-  #isReady(method: SessionMethod, { key, permit }: SessionCall): boolean {
-    const term = this.#term;
-    if (this.#mustAwaitCommit(method, key)) return false;
-    if (!method.isSynchronous && term.handlers.isMoving) return false;
-    const isOnDisk = term.prefetch(key) !== undefined;
-    if (isOnDisk) return false;
-    const isPermitOutdated = permit?.covers(term.recordOf(key)?.state) === false;
-    if (isPermitOutdated) return false;
-    const hasExpired = this.#type.expires && this.expiry.isOver(term.recordOf(key));
-    return !hasExpired;
+  /** Runs the handler and stores its outcome. A retry gets the outcome of the first attempt. */
+  async #runOnce(
+    method: SessionMethod,
+    input: unknown,
+    context: SessionCallContext,
+  ): Promise<Answer> {
+    const { key, permit } = context.sessionCall;
+    const earlier = this.#earlierResult(method, input, context);
+    if (earlier !== undefined) {
+      this.#counters.duplicates++;
+      // The first attempt's messages may still be in the outbox.
+      return { result: decodeOutcome(this.#type.name, earlier), messages: this.#outbox.lastRows() };
+    }
+    if (permit?.refusal !== undefined) throw permit.refusal.error;
+    const record = this.#term.recordOf(key);
+    if (record !== undefined && record.state.length >= largeStateBytes) this.#saveForBackup(key);
+    const invocation = this.invocationOf(method, input, context, record);
+
+    let outcome: Outcome;
+    let claims: Disposable | undefined;
+    try {
+      outcome = await this.run(invocation, context);
+      const claiming = this.admit(invocation, outcome);
+      claims = claiming && await claiming;
+    } catch (error) {
+      // The error of an aborted attempt is not the call's outcome: its retry runs the handler.
+      if (needsReceipt(method, context) && !context.isAborted) {
+        this.#storeReceipt(encodeError(this.#type.name, error), context);
+      }
+      throw error;
+    }
+    using _claims = claims;
+    const { result, state } = outcome;
+    const rows = this.store(invocation, outcome, context);
+    if (state === undefined && needsReceipt(method, context)) {
+      this.#storeReceipt(encodeResult(result), context);
+    }
+    return { result, messages: messageRowsIn(rows) };
+  }
+
+  /** Returns what a handler needs to run on a record. */
+  invocationOf(
+    method: SessionMethod,
+    input: unknown,
+    call: SessionCallContext,
+    record: SessionRecord | undefined,
+  ): Invocation {
+    const { key } = call.sessionCall;
+    const effects = new Effects(record?.timers ?? []);
+    return { key, method, input, call, record, effects, lifetime: this.expiry.lifetime };
   }
 
   /** A handler that may call others must not tell them about changes that could still be lost. */
@@ -139,45 +193,26 @@ export class Calls {
     return hasOutsideEffects(method) && this.#term.isChanging(key);
   }
 
-  /** Resolves when all that was appended so far is committed. */
-  #untilCommitted(): Promise<unknown> {
-    return this.#term.answer(null);
-  }
-
   /** Renews the outdated permit of a read, and returns the committed record that it now covers. */
   async permittedRecord(context: SessionCallContext): Promise<SessionRecord | undefined> {
     const term = this.#term;
     const { key, permit } = context.sessionCall;
-    await this.#lock(context);
-    await this.#renewPermit(context);
-    try {
-      if (permit?.refusal !== undefined) throw permit.refusal.error;
-      if (term.isChanging(key)) await this.#untilCommitted();
-      return term.recordOf(key);
-    } finally {
-      term.locks.release(key);
-    }
+    using lock = new KeyLock(this.#type.host, term, context);
+    await lock.acquire();
+    await lock.renewPermit();
+    if (permit?.refusal !== undefined) throw permit.refusal.error;
+    if (term.isChanging(key)) await term.untilCommitted();
+    return term.recordOf(key);
   }
 
   /** Deletes an expired session, so that a call does not revive it. It needs the key's lock. */
   #deleteIfExpired(key: string): void {
+    if (!this.#type.expires) return;
     const term = this.#term;
     const record = term.recordOf(key);
     if (this.expiry.isOver(record) && !term.growth.refusesDeletions) {
       this.expiry.delete(key, record!);
     }
-  }
-
-  #lock(context: SessionCallContext): Promise<void> | undefined {
-    const { key } = context.sessionCall;
-    const turn = this.#term.locks.acquire(key);
-    return turn && this.#awaitTurn(turn, key, context.deadline());
-  }
-
-  #renewPermit(context: SessionCallContext): Promise<void> {
-    const { key, permit } = context.sessionCall;
-    const relock = () => this.#lock(context);
-    return renewPermit({ host: this.#type.host, term: this.#term, key, relock }, permit!);
   }
 
   /** Runs a call of a transaction, which holds the key. Its writes are staged until the commit. */
@@ -189,32 +224,31 @@ export class Calls {
   ): Promise<unknown> {
     const { key, permit } = context.sessionCall;
     // A permit covers the stored state, so that state must not be deleted under it.
-    if (this.#type.expires && permit === undefined && !staging.hasChanged(recordRow(key))) {
+    if (permit === undefined && !staging.hasChanged(recordRow(key))) {
       staging.checkLive();
       this.#deleteIfExpired(key);
     }
-    if (this.#mustAwaitCommit(method, key)) await this.#untilCommitted();
+    if (this.#mustAwaitCommit(method, key)) await this.#term.untilCommitted();
     staging.checkLive();
     const hasMovedEvents = !method.readOnly && this.#moveEvents(key, staging);
     if (hasMovedEvents) {
-      await this.#untilCommitted();
+      await this.#term.untilCommitted();
       staging.checkLive();
     }
     const stored = staging.read(recordRow(key));
-    const record = stored && decodeRecord(stored);
-    const effects = new Effects(record?.timers ?? []);
-    const transaction = staging.id;
-    const { lifetime } = this.expiry;
-    const call = context;
-    const invocation = { key, method, input, call, record, effects, lifetime, transaction };
+    const invocation = {
+      ...this.invocationOf(method, input, context, stored && decodeRecord(stored)),
+      transaction: staging.id,
+    };
     const outcome = await this.run(invocation, context);
-    using _claims = outcome.claims;
+    const claiming = this.admit(invocation, outcome);
+    using _claims = claiming && await claiming;
     staging.checkLive();
     this.#stageOutcome(invocation, outcome, staging);
     return outcome.result;
   }
 
-  /** Like `#append`, for a call of a transaction. */
+  /** Like `store`, for a call of a transaction. */
   #stageOutcome(invocation: Invocation, outcome: Outcome, staging: Staging): void {
     const { key, effects } = invocation;
     this.#outbox.checkRoom(effects.sent);
@@ -256,37 +290,25 @@ export class Calls {
 
   /**
    * Runs a handler on a draft, within its deadline. Unless the method is read-only, the caller
-   * holds the key's lock. The outcome has passed the checks of the type's indexes.
+   * holds the key's lock.
    * @param context the context of the call, or undefined for a timer.
-   * @param onAsync gets the promise of an asynchronous handler, which may outlast its deadline.
+   * @param onStart gets the promise of the handler, which may outlast its deadline.
    */
-  run(
+  async run(
     invocation: Invocation,
     context: SessionCallContext | undefined,
-    onAsync?: (handler: Promise<unknown>) => void,
-  ): Eventual<Outcome> {
+    onStart?: (handler: Promise<unknown>) => void,
+  ): Promise<Outcome> {
     const { key, method, effects } = invocation;
     this.#checkRunnable(invocation, context);
     const run = this.#newRun(invocation, context);
-    let outcome: Eventual<Outcome> | undefined;
+    const running = runInBox(run.box, () => this.#type.run(invocation, run));
+    onStart?.(running);
     try {
-      outcome = runInBox(run.box, () => this.#type.run(invocation, run));
+      return await this.#term.handlers.limit(key, method, run, running);
     } finally {
-      if (!(outcome instanceof Promise)) run.finish();
+      effects.closed = true;
     }
-    if (outcome instanceof Promise) {
-      const finish = (): void => run.finish();
-      outcome.then(finish, finish);
-      onAsync?.(outcome);
-    }
-    const admitted = this.admission.isNeeded
-      ? andThen(outcome, (it) => this.#admit(invocation, it))
-      : outcome;
-    if (!(admitted instanceof Promise)) return admitted;
-    const limited = this.#term.handlers.limit(key, method, run, admitted);
-    // A run that has timed out stores nothing, so its claims are released when they arrive.
-    if (admitted !== outcome) limited.catch(() => admitted.then(disposeClaims, () => {}));
-    return limited.finally(() => effects.closed = true);
   }
 
   /** @throws if the handler must not start. A host with newer code may then take the shard. */
@@ -315,14 +337,21 @@ export class Calls {
     return new HandlerRun(host, call, context?.ambient ?? new BackgroundCall(undefined), locked);
   }
 
-  /** Has the indexes check a changed state, and adds the claims of its unique values. */
-  #admit(invocation: Invocation, outcome: Outcome): Eventual<Outcome> {
-    const { key, record: before, effects, call, transaction } = invocation;
-    const { state } = outcome;
-    if (state === undefined || effects.deleted) return outcome;
+  /**
+   * Has the indexes check a changed state. Store it without an `await` in between, or else hold the
+   * claims until it is stored.
+   * @returns the promise of the claims, if the state has new values of a unique index.
+   */
+  admit(invocation: Invocation, { state, decoded }: Outcome): Promise<Disposable> | undefined {
+    const { key, method, record: before, effects, call, transaction } = invocation;
+    if (state === undefined || effects.deleted || !this.admission.isNeeded) return undefined;
     const after = { state, stateVersion: this.#type.stateVersion };
-    const claiming = this.admission.admit({ key, before, after, transaction, call });
-    return claiming?.then((claims) => ({ ...outcome, claims })) ?? outcome;
+    const claiming = this.admission.admit({ key, before, after, decoded, transaction, call });
+    if (claiming === undefined) return undefined;
+    // A call that is given up stores nothing, so its claims are released when they arrive.
+    const abort = () => void claiming.then((claims) => claims[Symbol.dispose](), () => {});
+    const run = { service: call.service, deadline: () => call.deadline(), abort };
+    return this.#term.handlers.limit(key, method, run, claiming);
   }
 
   /**
@@ -341,18 +370,6 @@ export class Calls {
 
   /** Appends a handler's changes, with the result for retries of `context`, and returns them. */
   store(invocation: Invocation, outcome: Outcome, context: SessionCallContext | undefined): Row[] {
-    try {
-      return this.#append(invocation, outcome, context);
-    } finally {
-      disposeClaims(outcome);
-    }
-  }
-
-  #append(
-    invocation: Invocation,
-    outcome: Outcome,
-    context: SessionCallContext | undefined,
-  ): Row[] {
     const time = this.#type.host.wallTime();
     this.#outbox.checkRoom(invocation.effects.sent);
     const { read, lostEventFloor } = this.#term;
@@ -362,13 +379,17 @@ export class Calls {
       // The result is stored anyway: a repeat with this key might find another state, and change
       // it.
       if (isKeyed && !invocation.method.readOnly) {
-        rows.push(keyedRow(invocation, context, encode(outcome.result, "result"), time));
+        rows.push(keyedRow(invocation, context, bytesOfResult(outcome.result), time));
       }
       if (rows.length > 0) this.#appendIfPossible({ time, rows });
       return rows;
     }
     this.#credit.charge(invocation, rows, this.#term.read);
-    const receipt = context && receiptOf(context, encode(outcome.result, "result"), time);
+    const result = context && bytesOfResult(outcome.result);
+    // Release 10 reads no entry whose receipt names a row.
+    const namesRow = result === outcome.state && this.#type.clusterFormat() >= 11;
+    const stateOf = namesRow ? recordRow(invocation.key) : undefined;
+    const receipt = context && receiptOf(context, result!, time, stateOf);
     const onCommit = this.#notifierOf(invocation.key, invocation.effects);
     if (isKeyed) rows.push(keyedRow(invocation, context, receipt!.result, time));
     const kind = context === undefined ? "timer" : "call";
@@ -376,56 +397,6 @@ export class Calls {
     this.#term.append({ time, rows, receipt, onCommit }, cause);
     this.#counters.changes++;
     return rows;
-  }
-
-  /**
-   * Waits for the key's lock and for all else that kept `call` from starting, and runs the call.
-   */
-  async #runLater(
-    turn: Promise<void> | undefined,
-    method: SessionMethod,
-    input: unknown,
-    context: SessionCallContext,
-  ): Promise<unknown> {
-    const term = this.#term;
-    const { key } = context.sessionCall;
-    const { host } = this.#type;
-    const arrivedMs = host.now();
-    if (turn !== undefined) await this.#awaitTurn(turn, key, context.deadline());
-    if (this.#type.expires) await this.#deleteIfExpiredOnDisk(key);
-    if (context.sessionCall.permit !== undefined) await this.#renewPermit(context);
-    try {
-      const reading = term.prefetch(key);
-      if (reading !== undefined) await reading;
-      // Handlers pause while the shard moves, but not nested ones: the move may await their parent.
-      const isNested = context.sessionCall.chain.length > 0;
-      const pause = isNested ? undefined : term.handlers.hold(method, context.deadline());
-      if (pause !== undefined) await pause;
-      if (term.isOpen && this.#mustAwaitCommit(method, key)) await this.#untilCommitted();
-      this.#checkStillWanted(context);
-      if (turn !== undefined) this.#checkTimeLeft(method, context, arrivedMs);
-    } catch (error) {
-      term.locks.release(key);
-      throw error;
-    }
-    if (turn === undefined) return await this.#runAndRelease(method, input, context);
-    const sinceMs = host.now();
-    const result = await this.#runAndRelease(method, input, context);
-    this.#durations.record(kindOfWork(method.name, key), sinceMs, host.now());
-    return result;
-  }
-
-  /**
-   * Like `#deleteIfExpired`, for a record that may be on disk. It releases the lock if it throws.
-   */
-  async #deleteIfExpiredOnDisk(key: string): Promise<void> {
-    try {
-      await this.#term.prefetch(key);
-      this.#deleteIfExpired(key);
-    } catch (error) {
-      this.#term.locks.release(key);
-      throw error;
-    }
   }
 
   /** @throws if the term, the call's deadline or its caller has ended during a wait. */
@@ -447,116 +418,6 @@ export class Calls {
     const nowMs = this.#type.host.now();
     const refusal = this.#durations.refusal(kind, context.deadline(), nowMs, nowMs - arrivedMs);
     if (refusal !== undefined && !isRetry) throw refusal;
-  }
-
-  /**
-   * Waits for a key's lock. After the deadline it throws, and releases the lock when that comes.
-   */
-  #awaitTurn(turn: Promise<void>, key: string, deadlineMs: number): Promise<void> {
-    const { locks } = this.#term;
-    return this.#term.beforeDeadline(turn, deadlineMs, (waitMs) => {
-      turn.then(() => locks.release(key));
-      const message = `the key was busy for ${waitMs} ms with an earlier call, a ` +
-        "timer or a transaction, so the handler did not run";
-      const remedy = "Keep slow work out of this key's handlers, or raise the timeout.";
-      return new CallError("deadline_exceeded", message, { remedy });
-    });
-  }
-
-  /**
-   * Runs a call that has its key's lock. It releases the lock, and only then waits for the commit.
-   */
-  #runAndRelease(
-    method: SessionMethod,
-    input: unknown,
-    context: SessionCallContext,
-  ): Promise<unknown> {
-    const term = this.#term;
-    let result: unknown;
-    try {
-      result = this.#runOnce(method, input, context);
-    } catch (error) {
-      this.#release(context);
-      return term.fail(error);
-    }
-    if (result instanceof Promise) {
-      return result.finally(() => this.#release(context))
-        .then((it) => this.#answer(it, context), (error) => term.fail(error));
-    }
-    this.#release(context);
-    return this.#answer(result, context);
-  }
-
-  #answer(result: unknown, context: SessionCallContext): Promise<unknown> {
-    if (!(result instanceof AfterDelivery)) return this.#term.answer(result);
-    return this.#untilCommitted()
-      .then(() => this.#outbox.untilDelivered(result.rows, context.deadline()))
-      .then(() => result.result);
-  }
-
-  #release(context: SessionCallContext): void {
-    this.#term.locks.release(context.sessionCall.key);
-    context.endTurn();
-  }
-
-  /** Runs the handler and stores its outcome, unless the call is a duplicate. */
-  #runOnce(method: SessionMethod, input: unknown, context: SessionCallContext): unknown {
-    const earlier = this.#earlierResult(method, input, context);
-    if (earlier !== undefined) return this.#repeatResult(earlier);
-    const { key, permit } = context.sessionCall;
-    if (permit?.refusal !== undefined) throw permit.refusal.error;
-    const record = this.#term.recordOf(key);
-    if (record !== undefined && record.state.length >= largeStateBytes) this.#saveForBackup(key);
-    const effects = new Effects(record?.timers ?? []);
-    const { lifetime } = this.expiry;
-    const invocation = { key, method, input, call: context, record, effects, lifetime };
-    const needsReceipt = context.sessionCall.isPipelined;
-    let outcome: Eventual<Outcome>;
-    try {
-      outcome = this.run(invocation, context);
-    } catch (error) {
-      if (needsReceipt) this.#storeReceipt(encodeError(this.#type.name, error), context);
-      throw error;
-    }
-    if (!(outcome instanceof Promise)) {
-      return this.#complete(invocation, outcome, context, needsReceipt);
-    }
-    // The next call never runs ahead of an asynchronous handler that may have outside effects.
-    const asyncNeedsReceipt = needsReceipt && method.outsideEffects === false;
-    return outcome.then(
-      (it) => this.#complete(invocation, it, context, asyncNeedsReceipt),
-      (error) => {
-        // The error of an aborted attempt is not the call's outcome: its retry runs the handler.
-        if (asyncNeedsReceipt && !context.signal.aborted) {
-          this.#storeReceipt(encodeError(this.#type.name, error), context);
-        }
-        throw error;
-      },
-    );
-  }
-
-  /** Answers a duplicate with the stored outcome of its first attempt. */
-  #repeatResult(stored: Uint8Array): unknown {
-    this.#counters.duplicates++;
-    const result = decodeOutcome(this.#type.name, stored);
-    // The first attempt's messages may still be in the outbox, and the answer must follow them.
-    const rows = this.#outbox.lastRows();
-    return rows.length === 0 ? result : new AfterDelivery(result, rows);
-  }
-
-  /** Stores the outcome of a call, and returns its result. */
-  #complete(
-    invocation: Invocation,
-    outcome: Outcome,
-    context: SessionCallContext,
-    needsReceipt: boolean | undefined,
-  ): unknown {
-    const rows = this.store(invocation, outcome, context);
-    if (needsReceipt && outcome.state === undefined) {
-      this.#storeReceipt(encodeResult(outcome.result), context);
-    }
-    if (invocation.effects.sent === undefined) return outcome.result;
-    return new AfterDelivery(outcome.result, messageRowsIn(rows));
   }
 
   /**
@@ -628,6 +489,15 @@ export class Calls {
   }
 }
 
+/**
+ * True if a call stores its outcome even for no change, so that the caller's next call may run
+ * ahead. None runs ahead of an asynchronous handler that may have outside effects.
+ */
+function needsReceipt(method: SessionMethod, { sessionCall }: SessionCallContext): boolean {
+  if (!sessionCall.isPipelined) return false;
+  return method.isSynchronous !== false || method.outsideEffects === false;
+}
+
 /** Returns the write that stores the result of a call with an idempotency key. */
 function keyedRow(
   { key, method, input }: Invocation,
@@ -663,10 +533,6 @@ function checkSameCaller(
 /** Returns the error for a call whose handler has not run, and which is safe to send again. */
 function notRun(message: string): CallError {
   return notOwner(message, false);
-}
-
-function disposeClaims({ claims }: Outcome): void {
-  claims?.[Symbol.dispose]();
 }
 
 function fingerprintOf({ name }: SessionMethod, input: unknown): Uint8Array {

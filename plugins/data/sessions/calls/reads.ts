@@ -11,7 +11,6 @@ import type { ShardParticipant } from "../../shards/transactions/shard_participa
 import type { SessionMethod } from "../handlers/session_type.ts";
 import type { Term } from "../../shards/term/term.ts";
 import type { Calls } from "./calls.ts";
-import { Effects } from "../handlers/draft.ts";
 
 /** The read-only calls of one shard, on its primary. */
 export class Reads {
@@ -29,11 +28,7 @@ export class Reads {
   async call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
     const term = this.#term;
     const { key, permit } = context.sessionCall;
-    const reading = term.copy.prefetch(recordRow(key));
-    if (reading !== undefined) {
-      await reading;
-      if (!term.isOpen) throw term.notOwner(false);
-    }
+    await term.copy.prefetch(recordRow(key));
     const undecided = this.#participant.outcomes.of(key);
     if (undecided !== undefined) {
       await term.beforeDeadline(undecided, context.deadline(), (waitMs) => {
@@ -41,23 +36,19 @@ export class Reads {
         const remedy = "Check `mycnet transactions` for transactions in doubt.";
         return new CallError("deadline_exceeded", message, { remedy });
       });
-      if (!term.isOpen) throw term.notOwner(false);
     }
+    if (!term.isOpen) throw term.notOwner(false);
     let result: unknown;
     try {
       const stored = term.copy.get(recordRow(key));
       let record = stored && viewRecord(stored);
-      // A gateway may have authorized the call for another state than this one (permits.ts).
+      // A gateway may have authorized the call for another state than this one (key_lock.ts).
       if (permit?.covers(record?.state) === false) {
         record = await this.#calls.permittedRecord(context);
       }
-      const { expiry } = this.#calls;
-      if (expiry.isOver(record)) record = undefined;
-      const effects = new Effects(record?.timers ?? []);
-      const { lifetime } = expiry;
-      const invocation = { key, method, input, call: context, record, effects, lifetime };
-      const outcome = this.#calls.run(invocation, context);
-      result = (outcome instanceof Promise ? await outcome : outcome).result;
+      if (this.#calls.expiry.isOver(record)) record = undefined;
+      const invocation = this.#calls.invocationOf(method, input, context, record);
+      result = (await this.#calls.run(invocation, context)).result;
     } catch (error) {
       // An error may also come from a stale state, so it needs the confirmation too.
       await term.confirmRead();
@@ -65,8 +56,7 @@ export class Reads {
     }
     // A read that has deferred the session's expiry waits for that commit, which confirms it too.
     const hasWritten = this.#calls.touch(key);
-    const confirming = hasWritten ? term.answer(null) : term.confirmRead();
-    if (confirming !== undefined) await confirming;
+    await (hasWritten ? term.untilCommitted() : term.confirmRead());
     return result;
   }
 }

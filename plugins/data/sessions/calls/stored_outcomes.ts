@@ -6,7 +6,7 @@
  * failure as it is sent between nodes.
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
-import { decode, encode } from "@mycnet/protocols/codec";
+import { decode } from "@mycnet/protocols/codec";
 import {
   CallError,
   decodeFailure,
@@ -14,6 +14,7 @@ import {
   isNotOwner,
   partsOf,
 } from "../../../../core/mod.ts";
+import { bytesOfResult } from "../../../shared/encoding/encoded_result.ts";
 
 const errorMarker = 0xc1;
 /** A larger outcome costs more to replicate than the next call's wait. */
@@ -22,7 +23,7 @@ const maxOutcomeBytes = 1024;
 /** Returns a result as it is stored, or undefined if it is not worth storing. */
 export function encodeResult(result: unknown): Uint8Array | undefined {
   try {
-    return ifSmall(encode(result));
+    return ifSmall(bytesOfResult(result));
   } catch {
     return undefined; // The services layer reports it.
   }

@@ -106,11 +106,6 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown> {
     this.#subject = subject;
   }
 
-  /** Returns the internals of a call, for the built-in handlers of tables. */
-  static subjectOf(draft: Draft): DraftSubject {
-    return draft.#subject;
-  }
-
   get exists(): boolean {
     return this.#subject.record !== undefined;
   }

@@ -20,7 +20,7 @@ import {
  * if the handler times out. This object ends exactly with the handler. So nested calls inherit
  * their deadline and cancellation just as they do in the handler of a service.
  */
-export class HandlerRun implements CallFacts, ParentCall, NestedCall {
+export class HandlerRun implements CallFacts, ParentCall, NestedCall, Disposable {
   finished = false;
   /** Holds this run as the ambient call of the handler's asynchronous context, until it ends. */
   readonly box: CallBox = { call: this };
@@ -134,6 +134,10 @@ export class HandlerRun implements CallFacts, ParentCall, NestedCall {
     this.finished = true;
     this.box.call = undefined;
     this.#parent.release(this);
+  }
+
+  [Symbol.dispose](): void {
+    this.finish();
   }
 
   /** Subscribes to the caller's cancellation. This is lazy, because most handlers never need it. */

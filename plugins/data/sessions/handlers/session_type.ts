@@ -3,13 +3,9 @@
  *
  * A draft is a handler's `context`, with a decoded copy of the state. Afterwards that copy is
  * encoded and compared with the stored bytes, so that only a real change is validated and written.
- * A table's built-in methods, such as `put`, are its _standard_ methods.
+ * A table's built-in methods, such as `put`, are its _standard_ methods. They need no draft.
  *
- * Most steps return an `Eventual`: a plain value, or a promise if a handler or schema is
- * asynchronous. So a synchronous call costs no promise. This class neither locks a key nor appends
- * to the log.
- *
- * `run` first finds the state that the handler starts from:
+ * This class neither locks a key nor appends to the log. A draft starts from this state:
  *
  * | the session                    | starts from                                             |
  * |--------------------------------|---------------------------------------------------------|
@@ -17,7 +13,6 @@
  * | has an older one               | the result of `migrate`, or `Unreadable` if that fails  |
  * | is new, with `create`          | the result of `create`                                  |
  * | is new, without `create`       | `noState`: reading the state throws until it is set     |
- * | is called by a standard method | `noState`                                               |
  *
  * A record's `usedAt` is the time from which its expiry counts, or 0 if it was stored without
  * `expireAfter`. A _touch_ is a write that only advances it, after a read.
@@ -40,7 +35,6 @@ import {
   type AnySchema,
   asPromise,
   CallError,
-  type CallFacts,
   checkStateSchema,
   copyOf,
   type Host,
@@ -50,6 +44,7 @@ import {
   stateVersionOf,
 } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { oldestFormat } from "../../../shared/node/cluster_format.ts";
 import { strippedFields } from "../../../shared/records/unknown_fields.ts";
 import { sentFieldsOf } from "../../../shared/fields/sent_fields.ts";
 import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
@@ -74,6 +69,7 @@ import {
   readOnlyError,
   requireAssignment,
 } from "./draft.ts";
+import type { HandlerRun } from "./handler_run.ts";
 import { declaredRule, type ExpiryRule, Lifetime, touchFraction } from "./lifetime.ts";
 import { type Origin, parseState, validated } from "./state_parsing.ts";
 import { parkedCheckMs } from "./timer_rules.ts";
@@ -93,7 +89,6 @@ export interface SessionMethod extends Work {
   readonly anyCopy: boolean;
   /** True for a method that every table has. */
   readonly isStandard: boolean;
-  readonly handler: (input: unknown, draft: Draft) => unknown;
 }
 
 /** One run of a handler. */
@@ -111,8 +106,14 @@ export interface Outcome {
   readonly result: unknown;
   /** The encoded state, or undefined if the handler changed nothing at all. */
   readonly state: Uint8Array | undefined;
-  /** The unique values that the change has claimed. Dispose of them once it is stored or staged. */
-  readonly claims?: Disposable | undefined;
+  /** The stored and the new state, where the handler has them decoded, so that no index has to. */
+  readonly decoded?: DecodedStates | undefined;
+}
+
+/** Each is undefined, or exactly what its bytes decode to. */
+export interface DecodedStates {
+  readonly before: unknown;
+  readonly after: unknown;
 }
 
 /** What the indexes of a type add to the checks and conversions of its states. */
@@ -126,14 +127,16 @@ export interface StateIndexing {
 /** Returns a stored state as this host's code sees it. */
 export type StateConverter = (stored: KeyedState) => Promise<ConvertedState>;
 
-/** The handler of a method that every table has. It assigns only states that it has parsed. */
-export type StandardHandler = (type: SessionType, input: unknown, draft: Draft) => unknown;
+/** The handler of a method that every table has. It parses the states that it returns. */
+export type StandardHandler = (type: SessionType, invocation: Invocation) => Promise<Outcome>;
 
 /** What a session type needs of the node. */
 export interface TypeDependencies {
   readonly host: Host;
   /** Returns false while the host's wall time has yet to be compared with that of other nodes. */
   readonly isTimeKnown?: () => boolean;
+  /** Returns the cluster's format, as far as this node knows it. */
+  readonly clusterFormat?: () => number;
   readonly receivers?: Iterable<OutboxReceiver>;
   readonly indexing?: StateIndexing;
   /** The handlers of the methods that every table has. */
@@ -143,6 +146,13 @@ export interface TypeDependencies {
 /** A state that cannot be decoded or migrated. */
 interface Unreadable {
   readonly error: unknown;
+}
+
+/** The state that a draft has started from. */
+interface DraftStart {
+  readonly state: Uint8Array;
+  /** True if it has defaults that the session's record lacks. */
+  readonly hasNewDefaults: boolean;
 }
 
 const retention: Retention = {
@@ -175,12 +185,14 @@ export class SessionType implements ShardType {
   readonly rule: ExpiryRule;
   readonly lifetime: Lifetime;
   readonly isTimeKnown: () => boolean;
+  readonly clusterFormat: () => number;
   /**
    * The top-level fields in which some stored state does not match the schema. It is cleared once
    * all states have passed the schema check. `""` stands for the state as a whole.
    */
   readonly mismatchedFields: Set<string> = new Set();
   readonly #handlers: AnyHandlers;
+  readonly #standardHandlers: TypeDependencies["standardHandlers"];
   readonly #stateVersion: number;
 
   /** @throws `invalid_argument` if a handler is missing. */
@@ -197,8 +209,10 @@ export class SessionType implements ShardType {
     this.host = host;
     this.receivers = receivers;
     this.#handlers = handlers;
+    this.#standardHandlers = standardHandlers;
     this.#stateVersion = stateVersion;
     this.isTimeKnown = isTimeKnown;
+    this.clusterFormat = dependencies.clusterFormat ?? (() => oldestFormat);
     this.rule = declaredRule(definition);
     this.lifetime = new Lifetime({ ...this.rule, since: 0 });
     this.readOptions = this.expires ? `${this.rule.afterMs} ${this.rule.from}` : "";
@@ -210,9 +224,6 @@ export class SessionType implements ShardType {
     this.methods = new Map(declared.map(([name, declaration]) => {
       const { input, output, timeout, readOnly = false, outsideEffects } = declaration;
       const isStandard = stateVersionOf(declaration) !== undefined;
-      const handler = isStandard
-        ? standardHandlers![name].bind(undefined, this)
-        : handlers[name]!.bind(handlers);
       const method = {
         name,
         input,
@@ -222,9 +233,8 @@ export class SessionType implements ShardType {
         outsideEffects,
         anyCopy: declaration.anyCopy === true,
         isStandard,
-        handler,
       };
-      return [name, { ...method, isSynchronous: undefined, recentMs: 0 }];
+      return [name, { ...method, isSynchronous: isStandard ? true : undefined, recentMs: 0 }];
     }));
   }
 
@@ -255,15 +265,14 @@ export class SessionType implements ShardType {
 
   /** Returns an older record as this host would store it. It throws if `migrate` does. */
   async migrate<R extends VersionedState>(key: string, record: R): Promise<R> {
-    const state = await this.#migrated(key, record);
-    if (state instanceof Uint8Array) return { ...record, stateVersion: this.#stateVersion, state };
-    throw state.error;
+    this.#checkNotNewer(key, record);
+    const state = await this.#migrated(record, "migrated");
+    return { ...record, stateVersion: this.#stateVersion, state };
   }
 
   /** Converts a decoded state of an earlier version, and does not validate the result. */
-  convert(state: unknown, stateVersion: number): Eventual<unknown> {
-    const migrated = this.#handlers.migrate!(state, stateVersion);
-    return asPromise(migrated) ?? migrated;
+  async convert(state: unknown, stateVersion: number): Promise<unknown> {
+    return await this.#handlers.migrate!(state, stateVersion);
   }
 
   /**
@@ -277,25 +286,48 @@ export class SessionType implements ShardType {
     if (stateVersion === this.#stateVersion) {
       return this.#encodeState(decodeState(state), "the state", { kind, state });
     }
-    return andThen(this.#migrated(key, given, kind), (migrated) => {
-      if (migrated instanceof Uint8Array) return migrated;
-      throw migrated.error;
-    });
+    this.#checkNotNewer(key, given);
+    return this.#migrated(given, kind);
   }
 
   /** Runs a handler. It throws if the handler does, or if any of its output is invalid. */
-  run(invocation: Invocation, call: CallFacts): Eventual<Outcome> {
-    const { record, method } = invocation;
-    // A table's own handlers read the record themselves, since its layout may be the caller's.
-    const startsEmpty = method.isStandard || (record === undefined && !this.#handlers.create);
-    if (startsEmpty) return this.#runOn(noState, invocation, call);
-    if (record?.stateVersion === this.#stateVersion) {
-      return this.#runOn(record.state, invocation, call);
+  async run(invocation: Invocation, run: HandlerRun): Promise<Outcome> {
+    const { key, method, input, record, effects } = invocation;
+    using _run = run;
+    if (method.isStandard) return await this.#standardHandlers![method.name](this, invocation);
+
+    let before: Uint8Array | Unreadable = record?.state ?? noState;
+    if (record === undefined && this.#handlers.create !== undefined) {
+      before = await this.#created(invocation);
+    } else if (record !== undefined && record.stateVersion !== this.#stateVersion) {
+      this.#checkNotNewer(key, record);
+      before = await this.#migrated(record, "migrated").catch((error) => ({ error }));
     }
-    const state = record === undefined
-      ? this.#created(invocation)
-      : this.#migrated(invocation.key, record);
-    return andThen(state, (it) => this.#runOn(it, invocation, call));
+    const draft = new Draft(this, run, invocation);
+    const start = this.#fillDraft(draft, before, invocation);
+
+    let result: unknown;
+    try {
+      result = this.#handlers[method.name](input, draft);
+      const later = asPromise(result);
+      method.isSynchronous = later === undefined && method.isSynchronous !== false;
+      // Nothing that a synchronous handler has left for later may count as a part of it.
+      if (later !== undefined) result = await later;
+    } finally {
+      effects.closed = true;
+      run.finish();
+    }
+
+    const change = this.#changeOf(draft, start, invocation);
+    if (change === "none") return { result, state: undefined };
+    // The services layer checks the result too, but only after the change has been committed.
+    await validated(method.output, result, "the result");
+    await this.#checkEffects(effects, record?.timers ?? []);
+    if (change === "effects") return { result, state: start.state };
+    const origin = start.state === noState
+      ? undefined
+      : { kind: "handled" as const, state: start.state };
+    return { result, state: await this.#encodeState(draft.state, "the state", origin) };
   }
 
   /**
@@ -411,154 +443,84 @@ export class SessionType implements ShardType {
   }
 
   /** Returns the initial state. It is stored only if the handler then changes the session. */
-  #created({ key, method }: Invocation): Eventual<Uint8Array> {
+  async #created({ key, method }: Invocation): Promise<Uint8Array> {
     const created = this.#handlers.create!(key);
-    const later = asPromise(created);
-    if (later !== undefined) method.isSynchronous = false;
-    return andThen(later ?? created, (it) => this.#encodeState(it, "the state from create"));
+    if (asPromise(created) !== undefined) method.isSynchronous = false;
+    return await this.#encodeState(await created, "the state from create");
   }
 
-  /**
-   * Returns a state in this host's version, or the error of `migrate` as `Unreadable`.
-   * @throws `unavailable` for a newer state.
-   */
-  #migrated(
-    key: string,
-    { state, stateVersion }: VersionedState,
-    kind: Origin["kind"] = "migrated",
-  ): Eventual<Uint8Array | Unreadable> {
-    if (stateVersion > this.#stateVersion) {
-      const message = `${this.name}/${key} has state version ${stateVersion}, but its ` +
-        `host has version ${this.#stateVersion}`;
-      const remedy = "Deploy the newer code on all hosts.";
-      throw new CallError("unavailable", message, { remedy });
-    }
-    try {
-      const migrated = this.convert(decodeState(state), stateVersion);
-      const encoded = this.#encodeState(migrated, "the state from migrate", { kind, state });
-      return encoded instanceof Promise ? encoded.catch((error) => ({ error })) : encoded;
-    } catch (error) {
-      return { error };
-    }
+  /** @throws `unavailable` for a state that newer code has stored. */
+  #checkNotNewer(key: string, { stateVersion }: VersionedState): void {
+    if (stateVersion <= this.#stateVersion) return;
+    const message = `${this.name}/${key} has state version ${stateVersion}, but its ` +
+      `host has version ${this.#stateVersion}`;
+    throw new CallError("unavailable", message, { remedy: "Deploy the newer code on all hosts." });
   }
 
-  /** Runs the handler on a draft of `before`, with the schema's new defaults filled in. */
-  #runOn(
-    before: Uint8Array | Unreadable,
-    invocation: Invocation,
-    call: CallFacts,
-  ): Eventual<Outcome> {
-    const { key, method, input, effects } = invocation;
-    const draft = new Draft(this, call, invocation);
-    let hasNewDefaults = false;
-    if (before instanceof Uint8Array && before !== noState) {
-      try {
-        draft.state = decodeState(before);
-        hasNewDefaults = fillDefaults(this.definition.session.state, draft.state);
-        if (hasNewDefaults) before = encode(draft.state, "state");
-      } catch (error) {
-        before = { error };
-      }
-    }
+  /** Returns an older state in this host's version. */
+  async #migrated(older: VersionedState, kind: Origin["kind"]): Promise<Uint8Array> {
+    const { state, stateVersion } = older;
+    const migrated = await this.convert(decodeState(state), stateVersion);
+    return await this.#encodeState(migrated, "the state from migrate", { kind, state });
+  }
+
+  /** Gives a draft its state, with the schema's new defaults filled in. */
+  #fillDraft(draft: Draft, before: Uint8Array | Unreadable, invocation: Invocation): DraftStart {
+    const { key, method, record, effects } = invocation;
     if (before === noState) {
       requireAssignment(draft, effects, () => noRecord(this.name, key));
-    } else if (!(before instanceof Uint8Array)) {
-      forbidState(draft, before);
-    } else if (invocation.record === undefined && !method.readOnly) {
+      return { state: noState, hasNewDefaults: false };
+    }
+    try {
+      if (!(before instanceof Uint8Array)) throw before.error;
+      draft.state = decodeState(before);
+      const hasNewDefaults = fillDefaults(this.definition.session.state, draft.state);
+      const state = hasNewDefaults ? encode(draft.state, "state") : before;
       // Assigning a state creates the session, even if it equals the initial state.
-      noteAssignments(draft, effects);
+      if (record === undefined && !method.readOnly) noteAssignments(draft, effects);
+      return { state, hasNewDefaults };
+    } catch (error) {
+      forbidState(draft, error);
+      return { state: record?.state ?? noState, hasNewDefaults: false };
     }
-    const result = method.handler(input, draft);
-    const later = asPromise(result);
-    if (later === undefined) {
-      method.isSynchronous ??= true;
-      return this.#finish(before, hasNewDefaults, draft, result, invocation);
-    }
-    method.isSynchronous = false;
-    return later.then((result) => this.#finish(before, hasNewDefaults, draft, result, invocation));
   }
 
   /**
-   * Compares the draft with the state that it started from, and validates what has changed.
-   * @param hasNewDefaults true if `stored` has defaults that the session's record lacks.
+   * Returns what a handler has changed: nothing, only other things than the state, or the state.
+   * @throws if it must not make that change.
    */
-  #finish(
-    stored: Uint8Array | Unreadable,
-    hasNewDefaults: boolean,
-    draft: Draft,
-    result: unknown,
-    invocation: Invocation,
-  ): Eventual<Outcome> {
-    const { method, record, effects } = invocation;
-    effects.closed = true;
-    if (stored === noState && !effects.deleted) return this.#finishEmpty(draft, result, invocation);
-    const state = effects.deleted ? undefined : draft.state;
-    // With an unreadable state, only a deletion gets here: reading `draft.state` has thrown.
-    const before = stored instanceof Uint8Array ? stored : record!.state;
-    const timers = record?.timers;
-    const hasEffects = changesMoreThanState(effects, record);
-    const isSame = effects.deleted || sameBytes(encodeShared(state, "state"), before);
-    // A computed default, such as a random id, must be stored once a handler has seen it.
-    const storesDefaults = hasNewDefaults && record !== undefined && !method.readOnly;
-    if (isSame) {
-      if (!hasEffects && !storesDefaults) return { result, state: undefined };
-      if (storesDefaults && !effects.deleted) checkStateSize(before);
-    } else if (method.readOnly) {
-      if (!hasSameValue(before, state)) throw readOnlyError(draft, "changed the state");
-      if (!hasEffects) return { result, state: undefined };
-    }
-    // The services layer checks the result too, but only after the change has been committed.
-    let checked = validated(method.output, result, "the result");
-    if (hasEffects) checked = andThen(checked, () => this.#checkEffects(effects, timers));
-    const encoded = andThen(checked, () => {
-      if (isSame) return before;
-      return this.#encodeState(state, "the state", { kind: "handled", state: before });
-    });
-    return andThen(encoded, (state) => ({ result, state }));
-  }
-
-  /** Like `#finish`, for a draft that started without a state. */
-  #finishEmpty(
-    draft: Draft,
-    result: unknown,
-    invocation: Invocation,
-  ): Eventual<Outcome> {
+  #changeOf(draft: Draft, start: DraftStart, invocation: Invocation): "none" | "effects" | "state" {
     const { key, method, record, effects } = invocation;
-    if (!effects.creates) {
-      const hasTimers = record === undefined && effects.timers.length > 0;
-      if (hasTimers || (effects.events ?? effects.sent)) throw noRecord(this.name, key);
-      return { result, state: undefined };
+    const hasEffects = changesMoreThanState(effects, record);
+    if (effects.deleted) return hasEffects ? "effects" : "none";
+    if (start.state === noState && !effects.creates) {
+      if (hasEffects) throw noRecord(this.name, key);
+      return "none";
     }
-    if (method.readOnly) throw readOnlyError(draft, "changed the state");
-    // The standard handlers have parsed the state, and put the stored unknown fields back.
-    if (method.isStandard) {
-      const state = encodeState(draft.state);
-      const isSame = record?.stateVersion === this.#stateVersion && sameBytes(state, record.state);
-      return { result, state: isSame && !this.hasExpired(invocation) ? undefined : state };
+    // This throws for an unreadable state, which a handler can only delete.
+    const { state } = draft;
+    const isSame = sameBytes(encodeShared(state, "state"), start.state);
+    if (!isSame && !method.readOnly) return "state";
+    if (!isSame && (start.state === noState || !hasSameValue(start.state, state))) {
+      throw readOnlyError(draft, "changed the state");
     }
-    const checked = andThen(
-      validated(method.output, result, "the result"),
-      () => this.#checkEffects(effects),
-    );
-    const encoded = andThen(checked, () => this.#encodeState(draft.state, "the state"));
-    return andThen(encoded, (state) => ({ result, state }));
+    // A computed default, such as a random id, must be stored once a handler has seen it.
+    const storesDefaults = start.hasNewDefaults && record !== undefined && !method.readOnly;
+    if (storesDefaults) checkStateSize(start.state);
+    return hasEffects || storesDefaults ? "effects" : "none";
   }
 
   /** Validates the new events and timers, and stamps those timers with their origin. */
-  #checkEffects(effects: Effects, old: readonly StoredTimer[] = []): Eventual<unknown> {
-    const { events, timers } = effects;
-    let checked: Eventual<unknown>;
-    for (const event of events ?? []) {
-      const schema = this.definition.session.events!;
-      checked = andThen(checked, () => validated(schema, decode(event), "an event"));
+  async #checkEffects(effects: Effects, old: readonly StoredTimer[]): Promise<void> {
+    for (const event of effects.events ?? []) {
+      await validated(this.definition.session.events!, decode(event), "an event");
     }
-    for (const timer of timers.filter((it) => !old.includes(it))) {
+    for (const timer of effects.timers) {
+      if (old.includes(timer)) continue;
       const schema = this.methods.get(timer.method)!.input;
       const what = `the input of timer "${timer.name}"`;
-      checked = andThen(checked, () => validated(schema, decode(timer.input), what));
-      checked = andThen(checked, (parsed) => this.#stampOrigin(effects, timer, schema, parsed));
+      this.#stampOrigin(effects, timer, schema, await validated(schema, decode(timer.input), what));
     }
-    return checked;
   }
 
   /** By a timer's origin, a host with other code notices that it would lose fields of the input. */
@@ -574,11 +536,8 @@ export class SessionType implements ShardType {
     effects.timers = effects.timers.map((it) => it === timer ? stamped : it);
   }
 
-  #encodeState(state: Eventual<unknown>, what: string, origin?: Origin): Eventual<Uint8Array> {
-    return andThen(
-      state,
-      (it) => andThen(parseState(this.definition, it, what, origin), encodeState),
-    );
+  #encodeState(state: unknown, what: string, origin?: Origin): Eventual<Uint8Array> {
+    return andThen(parseState(this.definition, state, what, origin), encodeState);
   }
 }
 
@@ -597,14 +556,15 @@ function hasSameValue(stored: Uint8Array, state: unknown): boolean {
 }
 
 /** Makes every use of a draft's state throw. Its handler can then only delete the session. */
-function forbidState(draft: Draft, { error }: Unreadable): void {
+function forbidState(draft: Draft, error: unknown): void {
   const fail = (): never => {
     throw error;
   };
   Object.defineProperty(draft, "state", { get: fail, set: fail });
 }
 
-function encodeState(state: unknown): Uint8Array {
+/** Returns the bytes to store for a parsed state. @throws `too_large`. */
+export function encodeState(state: unknown): Uint8Array {
   const bytes = copyOf(encodeShared(state, "state"));
   checkStateSize(bytes);
   return bytes;

@@ -39,7 +39,6 @@ import {
   schemaOfFields,
   type SchemaResult,
 } from "../../../../core/mod.ts";
-import { type Eventual, settled, type Steps } from "../../../shared/records/eventual.ts";
 import { type Declared, declaredBy, mapItems } from "../../../shared/records/declared.ts";
 import { outputsOf } from "../../../shared/records/item_pairing.ts";
 import { knownPart, parseKnown } from "../../../shared/records/known_fields.ts";
@@ -71,11 +70,15 @@ export interface Write {
  * @param parsed `sent` as the host's schema parses it.
  * @param stored the record that it replaces, with its defaults.
  */
-export function* replacedRecord(write: Write, parsed: unknown, stored: unknown): Steps<unknown> {
+export async function replacedRecord(
+  write: Write,
+  parsed: unknown,
+  stored: unknown,
+): Promise<unknown> {
   const { schema, sent, declared } = write;
   const incoming = withCallersValues(write, parsed);
   if (stored === undefined) return incoming;
-  const known = yield* settled(knownPart(schema, stored));
+  const known = await knownPart(schema, stored);
   if (declared === undefined) return withUnknownFields(incoming, stored, known);
   const hostInputs = declaredBy(schema, "input");
   const replacedPart = withDerivedFields(declared.pick(stored), known, hostInputs);
@@ -86,14 +89,17 @@ export function* replacedRecord(write: Write, parsed: unknown, stored: unknown):
 }
 
 /** Returns what to store after some fields have changed. @throws `invalid_argument`. */
-export function* changedRecord(write: Write, stored: Fields): Steps<unknown> {
-  const { schema } = write;
+export async function changedRecord(write: Write, stored: Fields): Promise<unknown> {
+  const { schema, declared } = write;
   const changes = write.sent as Fields;
   const whole = withChanges(stored, changes);
   checkParsable(write, whole);
-  const parsed = yield* parseChanged(write, stored);
+  const result = await parseKnown(schema, whole);
+  const parsed = result.issues === undefined
+    ? result.value
+    : await parseOnlyChanges(write, stored, result);
   if (!isPlain(parsed)) return parsed;
-  const known = yield* settled(knownPart(schema, stored));
+  const known = await knownPart(schema, stored);
   const after = { ...withUnknownFields(parsed, stored, known) as Fields };
 
   // The untouched fields keep their stored values. Only a schema other than zod's can derive one
@@ -104,11 +110,13 @@ export function* changedRecord(write: Write, stored: Fields): Steps<unknown> {
     const isDerived = mayDerive && !isDeepStrictEqual(parsed[name], Object(known)[name]);
     if (!isDerived) after[name] = stored[name];
   }
+  // Outside a deploy, the caller and the record have no field that the host does not know.
+  if (declared === undefined && known === stored) return after;
 
   // The changed fields get what a `put` of the whole record would store.
   const wholeWrite = { ...write, sent: whole };
   const restored = withFieldsOfCopiedItems(wholeWrite, parsed, stored, known);
-  const asIfPut: Fields = Object(yield* replacedRecord(wholeWrite, restored, stored));
+  const asIfPut: Fields = Object(await replacedRecord(wholeWrite, restored, stored));
   for (const name of Object.keys(changes)) {
     if (Object.hasOwn(asIfPut, name)) after[name] = asIfPut[name];
     else delete after[name];
@@ -135,8 +143,7 @@ function withFieldsOfCopiedItems(
 }
 
 /** Returns a parsed value. @throws `invalid_argument`. */
-export function* recordOf(result: Eventual<SchemaResult<unknown>>): Steps<unknown> {
-  const parsed = yield* settled(result);
+export function recordOf(parsed: SchemaResult<unknown>): unknown {
   if (parsed.issues === undefined) return parsed.value;
   throw inputError(parsed.issues, "the record");
 }
@@ -159,22 +166,29 @@ function checkParsable({ schema, sent, declared, parsedByCaller }: Write, whole:
 
 /** A change to undefined removes its field. A stored undefined stays. */
 function withChanges(stored: Fields, changes: Fields): Fields {
-  const isKept = ([name, value]: [string, unknown]): boolean =>
-    value !== undefined || !Object.hasOwn(changes, name);
-  return Object.fromEntries(Object.entries({ ...stored, ...changes }).filter(isKept));
+  const whole = { ...stored, ...changes };
+  for (const name of Object.keys(changes)) {
+    if (changes[name] === undefined) delete whole[name];
+  }
+  return whole;
 }
 
-/** Returns the changed record as the host's schema parses it. @throws `invalid_argument`. */
-function* parseChanged(write: Write, stored: Fields): Steps<unknown> {
-  const { schema } = write;
-  const changes = write.sent as Fields;
-  const result = yield* settled(parseKnown(schema, withChanges(stored, changes)));
-  if (result.issues === undefined || hasRecordRules(schema)) return yield* recordOf(result);
-  // If the stored record was invalid already, only the changed fields have to be valid.
-  const before = yield* settled(parseValue(schema, stored));
-  if (before.issues === undefined) return yield* recordOf(result);
+/**
+ * If the stored record was invalid already, only the changed fields have to be valid.
+ * @param refusal the schema's result for the whole changed record.
+ * @throws `invalid_argument`.
+ */
+async function parseOnlyChanges(
+  { schema, sent }: Write,
+  stored: Fields,
+  refusal: SchemaResult<unknown>,
+): Promise<unknown> {
+  const changes = sent as Fields;
+  if (hasRecordRules(schema)) return recordOf(refusal);
+  const before = await parseValue(schema, stored);
+  if (before.issues === undefined) return recordOf(refusal);
   const schemaOfChanges = schemaOfFields(schema, changes)!;
-  const parsed = yield* recordOf(parseKnown(schemaOfChanges, givenFields(changes)));
+  const parsed = recordOf(await parseKnown(schemaOfChanges, givenFields(changes)));
   const kept = Object.entries(stored).filter(([name]) => !Object.hasOwn(changes, name));
   return { ...Object.fromEntries(kept), ...parsed as Fields };
 }

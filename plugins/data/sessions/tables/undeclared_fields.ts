@@ -21,34 +21,41 @@ import {
   undeclaredFields,
 } from "../../../shared/fields/record_fields.ts";
 import { Declared } from "../../../shared/records/declared.ts";
-import { Draft } from "../handlers/draft.ts";
-import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
+import type { DraftSubject } from "../handlers/draft.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 
 /** Checks the input of `insert` or `put`, given its parsed form. @throws `invalid_argument`. */
-export function checkRecord(type: SessionType, draft: Draft, parsed: unknown): Eventual<void> {
+export async function checkRecord(
+  type: SessionType,
+  subject: DraftSubject,
+  parsed: unknown,
+): Promise<void> {
   // It is undefined for a timer, which passes.
-  const sent = callOf(draft).unparsedInput;
+  const sent = callOf(subject).unparsedInput;
   if (!hasStrippedFields(sent, parsed)) return;
   checkVariants(type, sent, parsed);
-  const { record } = Draft.subjectOf(draft);
-  return refuseUndeclared(type, draft, sent, record && decodeState(record.state));
+  const { record } = subject;
+  await refuseUndeclared(type, subject, sent, record && decodeState(record.state));
 }
 
 /** Checks the input of `update`. @throws `invalid_argument`. */
-export function checkChanges(type: SessionType, draft: Draft, stored: object): Eventual<void> {
-  const sent = callOf(draft).unparsedInput as object | undefined;
-  return sent && refuseUndeclared(type, draft, { ...stored, ...sent }, stored);
+export async function checkChanges(
+  type: SessionType,
+  subject: DraftSubject,
+  stored: object,
+): Promise<void> {
+  const sent = callOf(subject).unparsedInput as object | undefined;
+  if (sent) await refuseUndeclared(type, subject, { ...stored, ...sent }, stored);
 }
 
 /** Checks the result of `update`. @throws `invalid_argument`. */
 export function checkUpdateResult(
   type: SessionType,
-  draft: Draft,
+  subject: DraftSubject,
   before: object,
   after: unknown,
 ): void {
-  const sent = callOf(draft).unparsedInput as object | undefined;
+  const sent = callOf(subject).unparsedInput as object | undefined;
   if (!sent) return;
   const whole = { ...before, ...sent };
   if (hasStrippedFields(whole, after)) checkVariants(type, whole, after);
@@ -68,14 +75,14 @@ function checkVariants(type: SessionType, whole: unknown, parsed: unknown): void
  * Throws for the first field that parsing would lose.
  * @param whole the new record before parsing.
  */
-function refuseUndeclared(
+async function refuseUndeclared(
   type: SessionType,
-  draft: Draft,
+  subject: DraftSubject,
   whole: unknown,
   stored: unknown,
-): Eventual<void> {
+): Promise<void> {
   const { session: { state: schema }, retiredFields } = type.definition;
-  const { method, unparsedInput, sessionCall } = callOf(draft);
+  const { method, unparsedInput, sessionCall } = callOf(subject);
   const mask = sessionCall?.tableCaller?.mask;
   const isRetired = retiredIn(method!, retiredFields);
   let callersNames: ReadonlySet<string> | undefined;
@@ -92,16 +99,15 @@ function refuseUndeclared(
   const first = added.next().value;
   if (first === undefined) return;
   // Only parsing shows whether the schema keeps a field that its description lacks.
-  return andThen(parseValue(schema, whole), (parsed) => {
-    const isStripped = parsed.issues ? () => true : strippedNameTest(whole, parsed.value);
-    const isLost = ({ path }: UndeclaredField): boolean => isStripped(path.at(-1)!);
-    const lost = isLost(first) ? first : added.find(isLost);
-    if (lost !== undefined) throw undeclaredError(type.name, lost);
-  });
+  const parsed = await parseValue(schema, whole);
+  const isStripped = parsed.issues ? () => true : strippedNameTest(whole, parsed.value);
+  const isLost = ({ path }: UndeclaredField): boolean => isStripped(path.at(-1)!);
+  const lost = isLost(first) ? first : added.find(isLost);
+  if (lost !== undefined) throw undeclaredError(type.name, lost);
 }
 
-function callOf(draft: Draft): Partial<SessionCallContext> {
-  return Draft.subjectOf(draft).call as Partial<SessionCallContext>;
+function callOf(subject: DraftSubject): Partial<SessionCallContext> {
+  return subject.call as Partial<SessionCallContext>;
 }
 
 function nameOf({ path }: UndeclaredField): string {

@@ -211,8 +211,7 @@ export class Scheduler implements TermPart {
     const { term, suspects } = this.#dependencies;
     this.#active.add(row);
     try {
-      const reading = term.copy.prefetch(row);
-      if (reading !== undefined) await reading;
+      await term.copy.prefetch(row);
       const key = sessionOfRow(row);
       if (key === undefined) this.#expireResult(row);
       let followUp = key === undefined ? nothing : await this.#handleSession(key);
@@ -404,13 +403,13 @@ export class Scheduler implements TermPart {
   /**
    * Runs a timer's handler, and stores its changes or the timer's retry. The run is abandoned if
    * this node stops being the primary.
-   * @param onAsync gets the handler's promise, which may outlast the run after a timeout.
+   * @param onStart gets the handler's promise, which may outlast the run after a timeout.
    */
   async #fire(
     key: string,
     record: SessionRecord,
     storedTimer: StoredTimer,
-    onAsync?: (handler: Promise<unknown>) => void,
+    onStart?: (handler: Promise<unknown>) => void,
   ): Promise<"stored" | "abandoned"> {
     const { type, term, calls, counters } = this.#dependencies;
     // Whatever the outcome, this run has not crashed the node, so the timer's losses are cleared.
@@ -430,7 +429,10 @@ export class Scheduler implements TermPart {
       const keepsExpiry = isRepeating(timer);
       const { lifetime } = calls.expiry;
       const invocation = { key, method, input, call, record, effects, lifetime, keepsExpiry };
-      calls.store(invocation, await calls.run(invocation, undefined, onAsync), undefined);
+      const outcome = await calls.run(invocation, undefined, onStart);
+      const claiming = calls.admit(invocation, outcome);
+      using _claims = claiming && await claiming;
+      calls.store(invocation, outcome, undefined);
       counters.timersFired++;
     } catch (error) {
       // A handler that was given up for a move has not failed.

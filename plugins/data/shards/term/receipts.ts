@@ -11,10 +11,15 @@ const graceMs = 10_000;
 /** The longest time for which an unacknowledged result is kept, in ms. */
 const maxRetentionMs = 60 * 60_000;
 
-/** Returns the receipt by which a retry of a call gets its result. */
-export function receiptOf(context: SessionCallContext, result: Uint8Array, time: number): Receipt {
+/** Returns the receipt by which a retry of a call gets its result. See `Receipt.stateOf`. */
+export function receiptOf(
+  context: SessionCallContext,
+  result: Uint8Array,
+  time: number,
+  stateOf?: string,
+): Receipt {
   const { client, sequence, acknowledged } = context.sessionCall;
   checkLimit("the result", result.length, sessionLimits.resultBytes, "bytes");
   const expires = time + Math.ceil(Math.min(context.deadline(), maxRetentionMs)) + graceMs;
-  return { client, sequence, acknowledged, expires, result };
+  return { client, sequence, acknowledged, expires, result, stateOf };
 }

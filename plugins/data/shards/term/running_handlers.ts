@@ -1,5 +1,5 @@
 /**
- * Tracks the asynchronous handlers that run on a shard's primary. It aborts them at their deadline,
+ * Tracks the handlers that run on a shard's primary. It aborts them at their deadline,
  * or when the term ends.
  *
  * A planned move of the shard would abort them too, so it waits for a moment without any. A busy
@@ -43,6 +43,8 @@ export interface Work {
   readonly readOnly: boolean;
   /** True if it has no caller, and the next primary runs it again when it is given up. */
   readonly isRepeatable?: boolean;
+  /** True for a method that every table has. Like a read, it may be given up and sent again. */
+  readonly isStandard?: boolean;
   /** Undefined until the handler first returns. False once it has returned a promise. */
   isSynchronous: boolean | undefined;
   /** How long its slowest recent run took, in ms. */
@@ -86,8 +88,8 @@ export class RunningHandlers {
   readonly #deadlines: Deadlines;
   /** Handlers that may change a session, the oldest first. */
   readonly #writers = new ChurnSet<Running>();
-  /** Read-only handlers, which may run twice and so do not delay a move. */
-  readonly #readers = new ChurnSet<Running>();
+  /** Read-only and standard methods, which may run twice and so do not delay a move. */
+  readonly #harmless = new ChurnSet<Running>();
   /** For each handler that waits for the move, the function that lets it start. */
   readonly #waiters = new Set<() => void>();
   #pending: { readonly move: PendingMove; readonly askedMs: number } | undefined;
@@ -102,35 +104,32 @@ export class RunningHandlers {
    * @param method the kind of handler.
    * @param work the promise that this run has returned.
    */
-  limit<T>(key: string, method: Work, run: Run, work: Promise<T>): Promise<T> {
+  async limit<T>(key: string, method: Work, run: Run, work: Promise<T>): Promise<T> {
     const { promise, resolve, reject } = Promise.withResolvers<T>();
     const giveUp = (error: unknown): void => {
       reject(error);
       run.abort(error);
     };
-    const deadline = this.#deadlines.add(Math.min(run.deadline(), maxHandlerMs), () => {
+    using _deadline = this.#deadlines.add(Math.min(run.deadline(), maxHandlerMs), () => {
       const message = `the handler of ${run.service}/${key} did not return before its deadline`;
       giveUp(new CallError("deadline_exceeded", message));
     });
-    const running = this.track(method, giveUp);
+    using _running = this.track(method, giveUp);
     work.then(resolve, reject);
-    return promise.finally(() => {
-      deadline.cancel();
-      running[Symbol.dispose]();
-    });
+    return await promise;
   }
 
   /** Counts a handler as running until disposed. */
   track(method: Work, giveUp: (error: unknown) => void): Disposable {
     const running = new Running(method, this.#host.now(), giveUp, this.#ended);
-    if (method.readOnly) this.#readers.add(running);
+    if (method.readOnly || method.isStandard) this.#harmless.add(running);
     else this.#writers.add(running);
     return running;
   }
 
   readonly #ended = (running: Running): void => {
     const { method, sinceMs } = running;
-    if (method.readOnly) this.#readers.delete(running);
+    if (method.readOnly || method.isStandard) this.#harmless.delete(running);
     else this.#writers.delete(running);
     method.recentMs = Math.max(recentDecay * method.recentMs, this.#host.now() - sinceMs);
     if (this.#writers.size === 0) this.#pendingMove?.retry();
@@ -200,7 +199,7 @@ export class RunningHandlers {
   /** Gives up all handlers and releases those that wait, once the shard takes no more work. */
   close(reason: () => unknown): void {
     this.#pending = undefined;
-    for (const running of [...this.#writers, ...this.#readers]) running.giveUp(reason());
+    for (const running of [...this.#writers, ...this.#harmless]) running.giveUp(reason());
     for (const release of this.#waiters) release();
   }
 

@@ -394,8 +394,7 @@ export class ShardParticipant {
       const nowMs = this.#dependencies.type.host.now();
       this.#locks.checkTimeLeft(branch.id, method, key, branch.endsAtMs - nowMs, nowMs);
     }
-    const reading = term.prefetch(key);
-    if (reading !== undefined) await reading;
+    await term.prefetch(key);
     this.#checkLive(branch);
     return await runner.callInTransaction(method, input, context, {
       id: branch.id,

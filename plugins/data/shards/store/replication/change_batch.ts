@@ -54,7 +54,12 @@ function merge(changes: readonly Change[]): Change {
   const receipts: Receipt[] = [];
   for (const change of changes) {
     for (const row of change.rows) rows.set(row.key, row);
-    if (change.receipt !== undefined) receipts.push(change.receipt);
+  }
+  for (const { receipt, rows: own } of changes) {
+    if (receipt === undefined) continue;
+    // A later change may have replaced the state that is this one's result.
+    const isReplaced = receipt.stateOf !== undefined && !own.includes(rows.get(receipt.stateOf)!);
+    receipts.push(isReplaced ? { ...receipt, stateOf: undefined } : receipt);
   }
   // A batch is empty if the base of its only change could not be read.
   const time = changes.at(-1)?.time ?? 0;

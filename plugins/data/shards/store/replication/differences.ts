@@ -12,6 +12,7 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import {
   type Change,
   decodeChange,
+  decodeKeys,
   encodeChange,
   type ReadRow,
   type Row,
@@ -23,11 +24,6 @@ const entryVersion = 2;
 const prefix = "d";
 /** Smaller rows are sent whole, which saves each backup the read of the base. */
 const minRowBytes = 4096;
-
-/** A decoded entry. `unmatched` is the key of a row whose base was not found, which is left out. */
-export interface ResolvedChange extends Change {
-  readonly unmatched: string | undefined;
-}
 
 /** Returns true if an entry may hold differences. */
 export function hasDifferences(entry: Uint8Array): boolean {
@@ -44,35 +40,40 @@ export function encodeWithDifferences(change: Change, read: ReadRow): Uint8Array
     const isWorthwhile = 2 * value.length < row.value!.length;
     return isWorthwhile ? { ...row, key: prefix + row.key, value } : row;
   });
-  return joinBytes([Uint8Array.of(entryVersion), encodeChange({ ...change, rows })]);
+  return joinBytes([Uint8Array.of(entryVersion), encodeChange(change, rows)]);
 }
 
-/** Decodes an entry with differences from the rows that `read` returns. */
-export function decodeWithDifferences(entry: Uint8Array, read: ReadRow): ResolvedChange {
-  const change = decodeChange(entry.subarray(1));
-  let unmatched: string | undefined;
-  const rows = change.rows.flatMap((row): Row[] => {
-    if (!isDifference(row)) return [row];
+/**
+ * Decodes an entry with differences from the rows that `read` returns.
+ * @param unmatched gets the key of a row whose base was not found. Unless it throws, that row is
+ * left out.
+ */
+export function decodeWithDifferences(
+  entry: Uint8Array,
+  read: ReadRow,
+  unmatched: (key: string) => void,
+): Change {
+  const change = decodeChange(entry.subarray(1), (row) => {
+    if (!isDifference(row.key)) return row;
     const key = row.key.slice(prefix.length);
     const base = read(key);
     const [checksum, ...parts] = decode(row.value!) as [number, ...Part[]];
-    if (base === undefined || crc32(base) !== checksum) {
-      unmatched = key;
-      return [];
+    if (base !== undefined && crc32(base) === checksum) {
+      return { key, value: joinParts(base, parts), due: row.due };
     }
-    return [{ key, value: joinParts(base, parts), due: row.due }];
+    unmatched(key);
+    return row;
   });
-  return { ...change, rows, unmatched };
+  return { ...change, rows: change.rows.filter((it) => !isDifference(it.key)) };
 }
 
 /** Returns the keys of the rows that an entry changes, whether or not it holds differences. */
 export function changedKeys(entry: Uint8Array): string[] {
-  if (!hasDifferences(entry)) return decodeChange(entry).rows.map((it) => it.key);
-  const { rows } = decodeChange(entry.subarray(1));
-  return rows.map((it) => isDifference(it) ? it.key.slice(prefix.length) : it.key);
+  if (!hasDifferences(entry)) return decodeKeys(entry);
+  return decodeKeys(entry.subarray(1)).map((it) => isDifference(it) ? it.slice(prefix.length) : it);
 }
 
-function isDifference({ key }: Row): boolean {
+function isDifference(key: string): boolean {
   return key.startsWith(prefix + recordMark);
 }
 

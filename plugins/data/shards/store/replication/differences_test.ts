@@ -15,8 +15,8 @@ const key = recordRow("k");
 function roundTrip(base: Uint8Array, value: Uint8Array): number {
   const entry = encodeWithDifferences({ time: 0, rows: [{ key, value, due: 7 }] }, () => base);
   if (!hasDifferences(entry)) return entry.length;
-  const { rows, unmatched } = decodeWithDifferences(entry, () => base);
-  assert.deepEqual({ rows, unmatched }, { rows: [{ key, value, due: 7 }], unmatched: undefined });
+  const { rows } = decodeWithDifferences(entry, () => base, assert.fail);
+  assert.deepEqual(rows, [{ key, value, due: 7 }]);
   return entry.length;
 }
 
