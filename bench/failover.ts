@@ -1,10 +1,10 @@
 /**
- * The answers per second while one of three hosts is killed, or goes silent.
+ * The answers per second of a table while the one of its three hosts that leads it is killed, or goes silent.
  *
  *     deno run -A bench/failover.ts [--json]
  *
- * 16 callers run workload B of mixed.ts with default settings. Each waits for its answer, so soon all
- * wait for the lost host's shards. A failed call would end the run. SIGSTOP stands in for a silent machine.
+ * 16 callers run workload B of mixed.ts with default settings. The table is the cluster's first,
+ * so the first host leads all its shards. A failed call would end the run. SIGSTOP stands in for a silent machine.
  */
 import { setTimeout } from "node:timers/promises";
 import { startOurs } from "./coordination.ts";
@@ -17,7 +17,7 @@ const afterMs = 6000;
 
 async function ratesAround(signal: Deno.Signal): Promise<number[]> {
   await using stack = new AsyncDisposableStack();
-  const program = new URL("./programs/mixed.ts", import.meta.url);
+  const program = new URL("./programs/mixed_table.ts", import.meta.url);
   const { client, voters: [{ pid }] } = await startOurs(stack, program, { records: 5000 });
   await client.ask("fill");
   await client.ask("load", { what: "B", inFlight: 16, ms: 10_000 });

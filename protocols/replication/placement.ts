@@ -47,6 +47,8 @@ export interface ShardRecord {
   readonly handover?: number | undefined;
   /** The host that comes first for this shard, because the shard's work needs its newer code. */
   readonly preferred?: string | undefined;
+  /** On shard 0, while one host should lead all shards. See {@linkcode rankHostsInTurn}. */
+  readonly leaderTurn?: number | undefined;
   /** True if a host put the record back after the store lost it. A later one may exist. */
   readonly restored?: boolean | undefined;
   /** True while the primary has restarted, and waits to compare its log with another member's. */
@@ -138,6 +140,33 @@ export function rankHostsEvenly(
   const rankings = chosen.map((it) => new Set(it));
   for (const { shard, host } of bids) rankings[shard].add(host);
   return rankings.map((it) => [...it]);
+}
+
+/**
+ * The most hosts among which one leads all shards: the default number of copies. It is not the
+ * setting, on which hosts may disagree.
+ */
+export const maxGatheredHosts = 3;
+
+/** True if these hosts all hold every shard and are in one datacenter, so that any can lead all. */
+export function canGather(hosts: readonly ShardHost[]): boolean {
+  const datacenters = new Set(hosts.flatMap((it) => it.datacenter ?? []));
+  return hosts.length <= maxGatheredHosts && datacenters.size <= 1;
+}
+
+/**
+ * Orders the hosts for all shards of a log alike. Consecutive turns put each host first equally
+ * often, and the logs of a host that fails are shared evenly by the others.
+ */
+export function rankHostsInTurn(hosts: readonly ShardHost[], turn: number): ShardHost[] {
+  const left = hosts.toSorted((a, b) => a.node < b.node ? -1 : 1);
+  const ranked: ShardHost[] = [];
+  let rest = turn;
+  for (let count = left.length; count > 0; count--) {
+    ranked.push(...left.splice(rest % count, 1));
+    rest = Math.floor(rest / count);
+  }
+  return ranked;
 }
 
 /** Returns the hosts that share the fewest failure domains with the chosen ones. */

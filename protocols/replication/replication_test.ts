@@ -11,6 +11,7 @@ import {
   isAheadOfCopy,
   nextShardMembers,
   rankHostsEvenly,
+  rankHostsInTurn,
   ShardCopy,
   ShardLeader,
   shardOfKey,
@@ -292,6 +293,19 @@ const placeEvenly = (hosts, log: string, shards: number) =>
   );
 const countsOf = (hosts, nodes: string[]) =>
   hosts.map(({ node }) => nodes.filter((it) => it === node).length);
+
+Deno.test("any six turns in a row give each order of three hosts once", () => {
+  const hosts = hostsOf(3);
+  fc.assert(fc.property(fc.nat(), (first) => {
+    const orders = Array.from({ length: 6 }, (_, at) => {
+      const ranked = rankHostsInTurn(hosts, first + at);
+      assert.deepEqual(rankHostsInTurn(hosts.toReversed(), first + at), ranked);
+      assert.deepEqual(new Set(ranked), new Set(hosts));
+      return ranked.map((it) => it.node).join();
+    });
+    assert.equal(new Set(orders).size, 6);
+  }));
+});
 
 Deno.test("the hosts' numbers of primaries differ by at most one, in any order of the hosts", () => {
   const sizes = [fc.integer({ min: 1, max: 40 }), fc.integer({ min: 1, max: 100 })];

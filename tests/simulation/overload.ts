@@ -1,5 +1,6 @@
 /** Overload in virtual time, in which computing is otherwise free. */
 import { codeOf } from "../../mod.ts";
+import type { Host } from "../../plugin.ts";
 import { Semaphore } from "../../plugins/shared/collections/semaphore.ts";
 import { TimeSlicer } from "../../plugins/shared/node/time_slicer.ts";
 import type { Simulation } from "../../simulation.ts";
@@ -23,6 +24,27 @@ export function slowSteps(stepMs: number): Disposable & { count: number } {
     return await result;
   };
   return steps;
+}
+
+/** The CPU time that nodes measure. It delays no work. */
+export class Processors {
+  readonly #spells: { node: string; fromMs: number; toMs: number }[] = [];
+
+  constructor(readonly sim: Simulation) {}
+
+  /** Call this before a node starts on the host. */
+  attach(node: string, host: Host): void {
+    host.processorTime = () =>
+      this.#spells.filter((it) => it.node === node)
+        .reduce((sum, it) => sum + Math.min(it.toMs, this.sim.now) - it.fromMs, 0);
+  }
+
+  /** Until disposed, a node uses a whole core. */
+  occupy(node: string): Disposable {
+    const spell = { node, fromMs: this.sim.now, toMs: Infinity };
+    this.#spells.push(spell);
+    return { [Symbol.dispose]: () => void (spell.toMs = this.sim.now) };
+  }
 }
 
 /** Makes requests at a steady rate, and counts them by their error code, or as `answered`. */

@@ -62,6 +62,8 @@ export interface LayoutChanges {
 export interface ReshardableLog extends LogDefinition {
   /** True if its states are in the node's databases, which need a folder. */
   readonly usesDatabases?: boolean;
+  /** True if one host should lead all shards until it is busy. Read when the log is created. */
+  readonly gathers?: boolean;
   /** Called when the log has closed the states of a generation that is over. */
   retire?(layout: ShardLayout | undefined): Promise<void>;
 }

@@ -1,6 +1,7 @@
 /** The machines and processes of a life. A fault may end a process during any method here. */
 import type { MycnetConfig, Node } from "../../../mod.ts";
 import { type CrashOptions, type SimNode, simulatedNode } from "../../../simulation.ts";
+import { Processors } from "../overload.ts";
 import type { Ledgers } from "./ledger.ts";
 import type { LifeState } from "./state.ts";
 import { workerRights } from "./setting_values.ts";
@@ -38,6 +39,7 @@ export class Cluster {
   release = 1;
   /** The operator's edits of the configuration file, which all nodes share. */
   readonly changes: Change[] = [];
+  readonly processors: Processors;
   readonly #life: Dependencies;
   readonly #processes = new WeakMap<Node, Process>();
   readonly #latest = new Map<string, Process>();
@@ -48,6 +50,7 @@ export class Cluster {
 
   constructor(life: Dependencies) {
     this.#life = life;
+    this.processors = new Processors(life.sim);
   }
 
   get members(): Member[] {
@@ -245,6 +248,7 @@ export class Cluster {
           "memory-exchange": { maxConnectionsPerNode: 1 },
         },
       };
+      this.processors.attach(name, host);
       const node = await simulatedNode(withChanges(config, this.changes))(host, context);
       const process: Process = {
         config,

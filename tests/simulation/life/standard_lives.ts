@@ -9,6 +9,7 @@ const operations = ["deploy", "leave", "reload", "canary"];
 /** The workloads of the events that take too long with all of them. */
 const fewerWorkloads = {
   slowHost: "indexes,jobs,primaryStore,transactions",
+  busyHost: "tables",
   schemaChange: "register",
 };
 

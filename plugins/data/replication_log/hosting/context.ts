@@ -46,6 +46,8 @@ export interface LogHostDependencies {
   readonly isCopying: () => boolean;
   /** Returns the number of logs that this node hosts. */
   readonly hostedLogs: () => number;
+  /** Returns the records of the hosted logs that ask for one leader, in the order of hosting. */
+  readonly gatheringLogs: () => readonly LogRecords[];
   /** Returns the number of shards in all logs that this node hosts. */
   readonly hostedShards: () => number;
   /**

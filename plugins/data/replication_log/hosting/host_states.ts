@@ -6,8 +6,10 @@
  * only checks whether one has changed.
  */
 import {
+  canGather,
   type HostState,
   rankHostsEvenly,
+  rankHostsInTurn,
   type ShardHost,
   withFailureDomains,
 } from "@mycnet/protocols/replication";
@@ -79,6 +81,14 @@ export class HostStates {
    */
   isOutdated(node: string): boolean {
     return isOutdated(this.#log.dependencies.monitor.releaseOf(node), this.#log.records.format);
+  }
+
+  /** Returns the ranking that replaces `rankings` while one host should lead all shards. */
+  gatheredRanking(): readonly ShardHost[] | undefined {
+    const { records } = this.#log;
+    const turn = records.get(0)?.leaderTurn;
+    if (turn === undefined || !canGather(records.hosts)) return undefined;
+    return rankHostsInTurn(this.rankings()[0], turn);
   }
 
   /** Returns the hosts of each shard, the preferred one first. */

@@ -181,16 +181,19 @@ export class Planner {
       records.hosts,
       records.recovery,
       records.format,
+      records.get(0)?.leaderTurn,
       isNewLog,
       copies,
       minCopies,
       minDatacenters,
     ]);
-    this.#hosts.rankings().forEach((ranked, shard) => {
+    const gathered = this.#hosts.gatheredRanking();
+    this.#hosts.rankings().forEach((even, shard) => {
       const isDue = this.#dueSteps.take(shard, records.get(shard));
       if (!isDue) return;
       // Shard 0 is created first, since its record fixes the number of shards.
       if (isNewLog && placers[shard].awaitsFirstShard) return;
+      const ranked = gathered ?? even;
       const view = { self: self.node, ranked, copies, minCopies, minDatacenters, stateOf };
       placers[shard].refresh(view satisfies PlacementView);
       if (isWorking || this.#isNeededToRead(shard)) placers[shard].step(view, nowMs, isTick);

@@ -1,5 +1,5 @@
 /**
- * The status that a node sends in its pings: its release, its disk and its logs. See
+ * The status that a node sends in its pings: its release, its disk, its load and its logs. See
  * host_monitor.ts.
  */
 import { crc32 } from "node:zlib";
@@ -25,6 +25,8 @@ export interface ReportedLog {
 export class OwnStatus {
   /** True while the free space of the disk is below its reserve. */
   isDiskShort = false;
+  /** True while this process has little CPU time to spare. */
+  isBusy = false;
   readonly #hosted: ReadonlyMap<string, ReportedLog>;
   /** The last periodic ping, and the version of each log at that time. */
   #periodic: { readonly body: Uint8Array; readonly versions: readonly number[] } | undefined;
@@ -52,7 +54,8 @@ export class OwnStatus {
       it.readOptions ? [[name, it.readOptions]] : []
     );
     const disk = this.isDiskShort && { isDiskShort: true };
-    return encode({ ping, release: currentRelease, logs, versions, readOptions, ...disk });
+    const load = this.isBusy && { isBusy: true };
+    return encode({ ping, release: currentRelease, logs, versions, readOptions, ...disk, ...load });
   }
 
   /** Returns the ping of a tick. A receiver that does not know its checksum asks for all of it. */

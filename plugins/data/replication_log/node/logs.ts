@@ -99,6 +99,7 @@ const definitionRules: OptionRules<ReshardableLog> = {
   version: { expected: "a number", accepts: Number.isFinite },
   keepsEpochs: option.boolean,
   usesDatabases: option.boolean,
+  gathers: option.boolean,
   retire: option.function,
 };
 
@@ -249,6 +250,7 @@ export class Logs implements AsyncDisposable {
       ifLost,
       partitioned: definition.partitioned ?? false,
       keepsEpochs: definition.keepsEpochs ?? false,
+      gathers: definition.gathers ?? false,
       // A getter, because the version rises when the node adds a version of its engine's code.
       get version() {
         return definition.version ?? 0;
@@ -397,6 +399,8 @@ export class Logs implements AsyncDisposable {
       isRemoved: (node) => isRemovedNode(this.#dependencies, node),
       isCopying: () => this.hosted.values().some((it) => it.isCopying),
       hostedLogs: () => this.hosted.size,
+      gatheringLogs: () =>
+        [...this.serving.values()].filter((it) => it.definition.gathers).map((it) => it.records),
       hostedShards: () => this.#hostedShards,
       closed: () => {
         this.#handleClosed(log);

@@ -8,9 +8,9 @@ import type { Replicator } from "../replication/replicator.ts";
 import type { Shard } from "../shard/shard.ts";
 
 /** A log's definition with its defaults. */
-export type CompleteDefinition = {
-  readonly [K in keyof LogDefinition]-?: NonNullable<LogDefinition[K]>;
-};
+export type CompleteDefinition =
+  & { readonly [K in keyof LogDefinition]-?: NonNullable<LogDefinition[K]> }
+  & { readonly gathers: boolean };
 
 /** A change of a shard's placement. It resolves with false if it lost a race. */
 export type PlacementChange = () => Promise<boolean>;
@@ -39,6 +39,10 @@ export interface PlacementContext {
   readonly awaitHostsMs: number;
   /** The shards of all logs that this node hosts. */
   readonly hostedShards: number;
+  /** The `leaderTurn` for a new record of shard 0, if one host should lead all shards. */
+  readonly newLeaderTurn: number | undefined;
+  /** True if this node leads all shards, and should share them with the other hosts for good. */
+  readonly shouldSpread: boolean;
   /** True if this node's copy of a shard is among those that are filling its disk. */
   hasGrown(shard: Shard): boolean;
   /** True if a host has certainly stopped hosting the log. Mere silence does not count. */

@@ -20,6 +20,7 @@
  * - `unverified`: its primary has restarted, and waits to compare logs with a member (verifier.ts).
  * - `doubted`: another host suspects that all members are gone (departed_members.ts).
  * - `preferred`: a host with newer code that should lead (preference.ts).
+ * - `leaderTurn`, on shard 0: one host should lead all shards (hosting/gathering.ts).
  * - `lost`, on a member: its host no longer has the copy that the record names.
  *
  * `#write` clears the first three, unless the change names them.
@@ -521,7 +522,7 @@ export class ShardPlacer {
     return !isUrgent && this.#dropWait.postponeIfIdle(members);
   }
 
-  /** Plans the primary's update of `unused`, `epochOffset` or `preferred`. */
+  /** Plans the primary's update of `unused`, `epochOffset`, `leaderTurn` or `preferred`. */
   #planFlags(view: PlacementView, record: ShardRecord): PlacementChange | undefined {
     // Any write clears `unused`, which lets a new shard answer (first_backups.ts).
     if (record.unused && hasFirstBackups(view, record)) return () => this.#write(record, {});
@@ -529,6 +530,9 @@ export class ShardPlacer {
     // can change the epoch that they see, so the node hands over to itself.
     const isBelowFloor = (record.epochOffset ?? 0) < this.#context.records.epochFloor;
     if (isBelowFloor) return () => this.#handOver(record, record.members[0]);
+    if (record.leaderTurn !== undefined && this.#context.shouldSpread) {
+      return () => this.#write(record, { leaderTurn: undefined });
+    }
     const preferred = this.#preferredHost(record);
     return preferred === record.preferred ? undefined : () => this.#write(record, { preferred });
   }

@@ -268,6 +268,7 @@ export class ShardRecovery {
 
     // The lost copies may have granted a read lease, which the new term must wait out.
     if (stored !== undefined) replicator.reads.leases.recall(host.now());
+    const isNewLog = stored === undefined && shard.number === 0;
     const isWritten = await records.write(shard.number, {
       version: records.versionAfter(stored),
       epoch: Math.max(epoch, shard.copy.epoch + 1),
@@ -276,6 +277,7 @@ export class ShardRecovery {
       members: [{ node: view.self, copy: id }],
       peak: 1,
       unused: awaitsFirstBackups || undefined,
+      leaderTurn: isNewLog ? this.#context.newLeaderTurn : stored?.leaderTurn,
       ...this.#definedFields,
     }, signal);
     if (isWritten && wasUsed) {

@@ -69,6 +69,7 @@ const recordSchema = z.object({
   durability: z.enum(["disk", "memory"]),
   handover: id.optional(),
   preferred: z.string().optional(),
+  leaderTurn: boundedInt(0).optional(),
   restored: z.boolean().optional(),
   unverified: z.boolean().optional(),
   doubted: z.boolean().optional(),
@@ -211,6 +212,11 @@ export class LogRecords implements LayoutRoutes {
 
   get plan(): ReshardPlan | undefined {
     return this.#drop.plan;
+  }
+
+  /** The `leaderTurn` of the generation that serves, even if this view is pinned to another. */
+  get servingLeaderTurn(): number | undefined {
+    return this.#entriesByLayout.get(layoutId(this.#drop.layout))?.get(0)?.record?.leaderTurn;
   }
 
   /** True while the store has records of shards that a switch or a cancelled plan has left. */

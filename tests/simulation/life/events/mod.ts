@@ -1,6 +1,7 @@
 /** All events, under the names that `--events` takes. */
 export * from "./address_change.ts";
 export * from "./blue_green.ts";
+export * from "./busy_host.ts";
 export * from "./canary.ts";
 export * from "./cancelled_leave.ts";
 export * from "./clock_jump.ts";
