@@ -220,10 +220,11 @@ export class Workers {
     for (const [id, worker] of this.#workers) {
       const { poll } = worker;
       if (poll === undefined) continue;
-      const { waits, holding, concurrency, reader, suspects } = poll.request;
+      const { waits, holding, outcomes, concurrency, reader, suspects } = poll.request;
       const isBusy = queue.running.byWorker.has(id) || holding.length > 0;
-      // Only an answer renews the worker's lease on its jobs, or frees a slot that it has offered.
-      const holdMs = isBusy || suspects.offered ? heartbeatMs : longPollMs;
+      // Only an answer renews the worker's lease, confirms outcomes, or frees an offered slot.
+      const needsAnswer = isBusy || outcomes.length > 0 || suspects.offered;
+      const holdMs = needsAnswer ? heartbeatMs : longPollMs;
       poll.nextSuspect = isPaused
         ? undefined
         : nextSuspects.getOrInsertComputed(reader, () => nextSuspect(queue, reader, time));

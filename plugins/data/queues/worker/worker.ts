@@ -3,7 +3,8 @@
  *
  * The worker keeps one long poll (`SyncRequest`) open at the queue's primary, which answers as soon
  * as it has jobs. When the worker has _news_, such as an outcome, it sends a second request, which
- * the primary answers at once together with the first.
+ * the primary answers at once together with the first. But the report that leaves the worker idle
+ * is its next long poll, so the answer that confirms it can also bring the next job.
  *
  * Every request lists all of the worker's attempts. So a job that the worker does not want is
  * handed back by leaving it out, and a lost message needs no recovery. Each answer renews one lease
@@ -117,6 +118,8 @@ export class Worker {
   #failuresInARow = 0;
   /** True if the queue must hear from the worker now, even without an outcome. */
   #hasNews = true;
+  /** True if an attempt has ended since the latest request. */
+  #hasNewOutcome = false;
   #isSendDue = false;
   #hasLoggedAborted = false;
   #draining: Promise<void> | undefined;
@@ -137,6 +140,7 @@ export class Worker {
     const ended = (run: JobRun): void => {
       // The report of a late success may follow an earlier one, after which the run was dropped.
       if (run.isOverdue) this.#runs.set(run.job.token, run);
+      this.#hasNewOutcome = true;
       this.#sendSoon();
     };
     this.#owner = { host, tracing, log, definition, handler, reader, ended };
@@ -157,7 +161,7 @@ export class Worker {
 
   /** True while it has a job of a queue. */
   runsJobOf(queue: string): boolean {
-    return this.#runs.size > 0 && this.queue === queue;
+    return this.queue === queue && this.runningWork.count > 0;
   }
 
   /** The name of its queue. */
@@ -165,9 +169,11 @@ export class Worker {
     return this.#owner.definition.name;
   }
 
-  /** Its jobs whose outcomes the queue does not know yet. */
+  /** Its jobs whose outcomes the queue may not know yet, unless it is idle in a long poll. */
   get runningWork(): RunningWork {
-    return { kind: "job", name: this.queue, count: this.#runs.size };
+    const isRunning = this.#runs.values().some((it) => it.outcome === undefined);
+    const isIdle = !isRunning && this.#currentPoll?.waits === true;
+    return { kind: "job", name: this.queue, count: isIdle ? 0 : this.#runs.size };
   }
 
   /** Tells the queue at once that `mustWait` has changed, so that it offers jobs to others. */
@@ -271,10 +277,13 @@ export class Worker {
       ? this.#concurrency
       : Math.min(this.#concurrency, holding.length);
     this.#suspects.prepare(holding.length < concurrency);
-    const hasNews = outcomes.length > 0 || this.#hasNews || this.#suspects.hasNews;
+    // The confirmation of an outcome can wait, unless a drain or a suspect's slot depends on it.
+    const isIdle = holding.length === 0 && concurrency > 0 && !this.#suspects.hasAttempts;
+    const hasNews = (outcomes.length > 0 && !isIdle) || this.#hasNews || this.#suspects.hasNews;
     const hasDrained = concurrency === 0 && holding.length === 0;
-    if (!hasNews && (hasDrained || this.#hasCurrentPoll)) return undefined;
+    if (!hasNews && (hasDrained || this.#currentPoll !== undefined)) return undefined;
     this.#hasNews = false;
+    this.#hasNewOutcome = false;
     this.#lastRequest++;
     const number = this.#lastRequest;
     // If this is request 7 and 5 is still in flight, the answers up to 4 have arrived or never
@@ -296,10 +305,10 @@ export class Worker {
     };
   }
 
-  /** True if the open long poll says all that a new one would. */
-  get #hasCurrentPoll(): boolean {
-    if (this.#suspects.hasNewOffer) return false;
-    return this.#inFlight.values().some((it) => it.number === this.#lastRequest);
+  /** The open request, if it says all that a new one would. */
+  get #currentPoll(): SyncRequest | undefined {
+    if (this.#hasNewOutcome || this.#suspects.hasNewOffer) return undefined;
+    return this.#inFlight.values().find((it) => it.number === this.#lastRequest);
   }
 
   /** An attempt whose outcome does not fit into this request is listed as still running. */
@@ -345,8 +354,8 @@ export class Worker {
   async #send(request: SyncRequest): Promise<void> {
     const { host, log, definition: { name } } = this.#owner;
     const { signal } = this.#stopped;
-    const timeout = requestTimeoutMs +
-      (request.waits && request.holding.length === 0 ? longPollMs : 0);
+    const hasAttempts = request.holding.length + request.outcomes.length > 0;
+    const timeout = requestTimeoutMs + (request.waits && !hasAttempts ? longPollMs : 0);
     const sentMs = host.now();
     this.#inFlight.add(request);
     if (request.outcomes.length > 0) host.mark?.("job.reportingOutcome");

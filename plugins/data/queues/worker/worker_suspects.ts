@@ -64,6 +64,11 @@ export class WorkerSuspects implements Disposable {
     return this.#offer?.requests.size === 0;
   }
 
+  /** True while an attempt has a slot. */
+  get hasAttempts(): boolean {
+    return this.#slots.size > 0;
+  }
+
   /** True if a suspect waits for the queue to hear from the worker. */
   get hasNews(): boolean {
     return this.#unconfirmed.size > 0;
