@@ -1,10 +1,11 @@
 /**
- * The answers per second of a table while the one of its three hosts that leads it is killed, or goes silent.
+ * A table's answers per second while its leader, one of three hosts, is killed or goes silent.
  *
  *     deno run -A bench/failover.ts [--json]
  *
  * 16 callers run workload B of mixed.ts with default settings. The table is the cluster's first,
- * so the first host leads all its shards. A failed call would end the run. SIGSTOP stands in for a silent machine.
+ * so the first host leads all its shards. A failed call would end the run. SIGSTOP stands in for a
+ * silent machine.
  */
 import { setTimeout } from "node:timers/promises";
 import { startOurs } from "./coordination.ts";

@@ -152,6 +152,16 @@ for (const connections of ["reset", "silent"] as const) {
   });
 }
 
+extendedScenario("a leader whose network turns slow is left out", once, async (sim) => {
+  const cluster = await Cluster.start(sim);
+  const load = await cluster.load();
+  await sim.run(2000);
+  const delay = { kind: "constant", ms: 200 } as const;
+  for (const other of "bc") sim.network.setConditions("a", other, { delay });
+  await cluster.untilLedBy("bc", 90_000);
+  await load.finish();
+});
+
 extendedScenario("a rolling restart and a drain keep one leader", once, async (sim) => {
   const cluster = await Cluster.start(sim);
   const load = await cluster.load();

@@ -12,6 +12,7 @@
 import { canGather, maxGatheredHosts } from "@mycnet/protocols/replication";
 import type { LogRecords } from "../records/records.ts";
 import type { LogContext } from "./context.ts";
+import type { SlowCopies } from "./slow_copies.ts";
 
 /** The first format whose hosts rank by `leaderTurn`. Older ones would hand the shards back. */
 const gatheringFormat = 11;
@@ -29,11 +30,15 @@ export function newLeaderTurn(log: LogContext): number | undefined {
 }
 
 /** True if this node, as the leader of a gathered log, should spread it. */
-export function shouldSpread({ records, dependencies, id, host }: LogContext): boolean {
+export function shouldSpread(log: LogContext, slowCopies: SlowCopies): boolean {
+  const { records, dependencies, id, host } = log;
   const { config, monitor, self } = dependencies;
   if (records.get(0)?.leaderTurn === undefined || records.owner(0) !== self.node) return false;
   if (config.copies < maxGatheredHosts) return true;
-  if (monitor.ownBusyMs < spreadAfterMs || !canGather(records.hosts)) return false;
+  if (!canGather(records.hosts)) return false;
+  // A host with a slow network is found by the primaries on other hosts, so there must be some.
+  if (slowCopies.areAllBackupsSlow) return true;
+  if (monitor.ownBusyMs < spreadAfterMs) return false;
   return records.hosts.some(({ node }) =>
     node !== self.node && monitor.stateOf(node, id, host.now()) === "up" && !monitor.isBusy(node)
   );

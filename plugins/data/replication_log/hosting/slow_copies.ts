@@ -32,17 +32,30 @@ interface History {
 export class SlowCopies {
   /** Weak, so that a host's history is forgotten when its registration is replaced. */
   readonly #histories = new WeakMap<ShardHost, History>();
+  /** Rises while all backups are late, compared with the primary alone. */
+  #backupsScore = 0;
+
+  /** True if the primary's own network may be slow, which only another primary could tell. */
+  get areAllBackupsSlow(): boolean {
+    return this.#backupsScore >= slowScore;
+  }
+
+  /** Takes a round-trip time into the host's distance. */
+  noteRoundTrip(host: ShardHost, roundTripMs: number): void {
+    const history = this.#histories.getOrInsert(host, { score: 0, distanceMs: roundTripMs });
+    history.distanceMs = Math.min(history.distanceMs, roundTripMs);
+  }
 
   /**
    * Scores the copies of one entry, the primary's first.
    * @returns the nodes that have now proved slow.
    */
   judge(copies: readonly CopyDelay[]): string[] {
-    for (const { host, roundTripMs } of copies) {
-      const history = this.#histories.getOrInsert(host, { score: 0, distanceMs: roundTripMs });
-      history.distanceMs = Math.min(history.distanceMs, roundTripMs);
-    }
+    for (const { host, roundTripMs } of copies) this.noteRoundTrip(host, roundTripMs);
     const [primary, ...backups] = copies;
+    const areAllLate = backups.length > 1 && backups.every((it) => this.#isLate(it, [primary]));
+    const backupsChange = areAllLate ? Math.min(...backups.map(weightOf)) : -1;
+    this.#backupsScore = Math.min(slowScore, Math.max(0, this.#backupsScore + backupsChange));
     const slow: string[] = [];
     for (const copy of copies) {
       // The primary alone is no measure: if its own network is slow, every backup looks late.
