@@ -151,6 +151,7 @@ for (const [name, before, after] of changes) {
       sim,
     ) => {
       const cluster = await ProgramCluster.start(sim, "abc", hosting(before));
+      await cluster.spread("login");
       await insertAll(cluster.node("a"));
       await cluster.deploy("c", hosting(after));
       await sim.until(() => cluster.owners("login").includes("c"));

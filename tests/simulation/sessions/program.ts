@@ -2,6 +2,7 @@
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import type { Node, Serving } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
+import { Processors } from "../overload.ts";
 
 export type Program = (node: Node) => Serving;
 
@@ -12,7 +13,7 @@ export class ProgramCluster {
   readonly programs = new Map<string, Program | undefined>();
   readonly hosted = new Map<string, Serving>();
 
-  constructor(readonly sim: Simulation) {}
+  constructor(readonly sim: Simulation, readonly processors = new Processors(sim)) {}
 
   /** Starts one node for each letter. Those in `hosts` run the program. */
   static async start(
@@ -30,6 +31,7 @@ export class ProgramCluster {
       cluster.nodes.set(
         name,
         await sim.node(name, async (host, context) => {
+          cluster.processors.attach(name, host);
           const node = await start(host, context);
           const hosted = cluster.programs.get(name)?.(node);
           if (hosted) cluster.hosted.set(name, hosted);
@@ -72,6 +74,13 @@ export class ProgramCluster {
   owners(type: string): string[] {
     const routes = this.routes(type);
     return Array.from({ length: routes.shards! }, (_, shard) => routes.owner(shard)!);
+  }
+
+  /** Keeps a table's only leader busy until it has shared the shards with the other hosts. */
+  async spread(type: string): Promise<void> {
+    using _busy = this.processors.occupy(this.owners(type)[0]);
+    await this.sim.until(() => new Set(this.owners(type)).size > 1, 60_000);
+    await this.sim.run(2000);
   }
 
   /** Returns a key whose shard a node owns. */

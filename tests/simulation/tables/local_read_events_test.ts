@@ -15,6 +15,7 @@ const hostTally = (node) => node.host(tally);
 async function startExpiring(sim, parts) {
   const type = defineTable("token", { state: z.object({}), shards: 3, ...parts });
   const cluster = await ProgramCluster.start(sim, "abc", (it) => it.host(type));
+  await cluster.spread("token");
   const key = cluster.keyOn("token", "b");
   const table = cluster.node("a").table(type);
   await table.insert(key, {});
@@ -42,6 +43,7 @@ scenario("reads on a backup whose code has no expiry defer it", once, async (sim
   const newer = defineTable("token", { ...parts, expireAfter: "10s" });
   const program = (node) => node.host(node.id === "b" ? newer : older);
   const cluster = await ProgramCluster.start(sim, "abc", program);
+  await cluster.spread("token");
   const key = cluster.keyOn("token", "b");
   const table = cluster.node("a").table(older);
   await table.insert(key, {});
@@ -145,6 +147,7 @@ extendedScenario(
     const newer = defineTable("tally", { ...tallyParts, stateVersion: 2, state });
     const hostNewer = (node) => node.host(newer, { migrate: (it) => ({ ...it, label: "old" }) });
     const cluster = await ProgramCluster.start(sim, "abc", hostTally);
+    await cluster.spread("tally");
     const keys = [..."abc"].map((it) => cluster.keyOn("tally", it));
     for (const key of keys) {
       await cluster.node("a").table(tally).put(key, {

@@ -120,6 +120,7 @@ scenario("local gets are counted, and pass through middleware", once, async (sim
 scenario("local gets obey authorize and allow", once, async (sim) => {
   const options = { authorize: ({ key }) => key === "s", allow: [{ nodes: ["a"] }] };
   const { cluster, table } = await start(sim, (it) => it.host(users, {}, options));
+  await cluster.spread("user");
   await readAll(table);
   const metadata = { client: "guest" };
   assert.ok(await table.get("s", { metadata }));
@@ -176,6 +177,7 @@ extendedScenario(
   once,
   async (sim) => {
     const { cluster, table } = await start(sim);
+    await cluster.spread("user");
     const timeOfFailover = async (isReading: boolean) => {
       const key = cluster.keyOn("user", "b");
       await table.put(key, user("blue"));

@@ -17,6 +17,7 @@ async function startDeploy(sim, ofOwner, ofBackup) {
   const tableOf = (node) =>
     defineTable("login", { state, ...node.id === "a" ? ofBackup : ofOwner });
   const cluster = await ProgramCluster.start(sim, "abc", (it) => it.host(tableOf(it)));
+  await cluster.spread("login");
   const node = cluster.node("a");
   const table = node.table(tableOf(node));
   const key = cluster.keyOn("login", "b");
@@ -105,6 +106,7 @@ scenario("a failover holds writes and queries for one lease", once, async (sim) 
 
 extendedScenario("a planned restart holds no write for a lease", once, async (sim) => {
   const cluster = await ProgramCluster.start(sim, "abc", hostUsers);
+  await cluster.spread("user");
   const table = cluster.node("a").table(users);
   const restart = async () => {
     for (const name of "cb") {

@@ -74,6 +74,7 @@ scenario("a table inserts, reads, changes and deletes records", once, async (sim
 
 scenario("concurrent updates of one record lose none, also in a crash", once, async (sim) => {
   const { cluster, table } = await start(sim, "abc");
+  await cluster.spread("user");
   const key = ["1", "2", "3", "4", "5", "6"].find((it) => cluster.ownerOf("user", it) === "c")!;
   await table.insert(key, { name: "ada" });
   const like = (name: string) =>
