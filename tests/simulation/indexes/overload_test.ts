@@ -22,7 +22,7 @@ extendedScenario(
     const { items, on, ada } = await start(sim, "abc", 6);
     items.hosts.push(await items.add("d", "sclerotia", false));
     await sim.run(5000);
-    const stepsOf = { count: 6, page: 1, list: 6 };
+    const stepsOf = { count: 6, page: 2, list: 6 };
     const kinds = {
       count: (at: number) => ada(at).count(impatient),
       page: (at: number) => ada(at).page(impatient),
