@@ -8,9 +8,9 @@
  * memory would be out of date.
  *
  * The class has two halves. The methods up to `committed` are called by the runtime. `#shardFor`
- * and those below it are called by the engine. A call goes through `call`, then `#runLater` if it
- * must wait for the disk, and then `#run`.
+ * and those below it are called by the engine.
  */
+import { ChurnMap } from "@mycnet/protocols/churn-map";
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
   appendEvents,
@@ -90,7 +90,7 @@ export class EngineRunner implements CallRunner, TermPart {
   /** The engine's own uncommitted changes, of which `committed` need not notify it. */
   readonly #ownWrites = new WeakSet<readonly Row[]>();
   /** By key: resolves when the key's last waiting call may run. Calls wait for rows to be read. */
-  readonly #turns = new Map<string, Promise<unknown>>();
+  readonly #turns = new ChurnMap<string, Promise<unknown>>();
   /**
    * The present engine, and the controller that stops it. Undefined while the shard is not serving.
    */
@@ -162,16 +162,33 @@ export class EngineRunner implements CallRunner, TermPart {
   /**
    * Runs a call once its rows are in memory. The calls of a key run in the order of their arrival.
    */
-  call(method: string, input: unknown, context: SessionCallContext): Promise<unknown> {
-    this.#checkDiskSpace(method, context);
+  async call(method: string, input: unknown, context: SessionCallContext): Promise<unknown> {
+    const term = this.#term;
+    const running = this.#running;
     const { key } = context.sessionCall;
-    const reading = this.#prefetch(method, input, key);
     // Even if its rows are in memory, it must not overtake a call that still waits for the disk.
-    const previous = this.#turns.size > 0 ? this.#turns.get(key) : undefined;
-    if (reading === undefined && previous === undefined) return this.#run(method, input, context);
-    // A slow prefetch is not awaited beyond `prefetchMs`. The call then reads synchronously.
-    const read = reading && raceTimeout<unknown>(this.#type.host, prefetchMs, reading, () => {});
-    return this.#runLater(Promise.all([previous, read]), method, input, context);
+    const turn = Promise.all([this.#turns.get(key), this.#prefetch(method, input, key)]);
+    this.#turns.set(key, turn);
+    await turn;
+    const isLastInLine = this.#turns.get(key) === turn;
+    if (isLastInLine) this.#turns.delete(key);
+
+    const isSameEngine = running !== undefined && running === this.#running;
+    if (!isSameEngine || !term.isOpen) throw term.notOwner(false);
+    if (context.deadline() <= 0) {
+      const message = `the deadline passed while ${this.#type.name}/${key} was read from disk`;
+      throw new CallError("deadline_exceeded", message);
+    }
+    if (context.isAborted) throw context.signal.reason;
+    this.#checkDiskSpace(method, context);
+
+    const earlier = this.#storedResult(context);
+    try {
+      const run = () => running.engine.call(method, input, context);
+      return term.answer(earlier === undefined ? await withoutCallContext(run) : decode(earlier));
+    } catch (error) {
+      return await term.fail(error);
+    }
   }
 
   /** Refuses new work while disk space is short. Critical calls and retries with a result pass. */
@@ -183,45 +200,14 @@ export class EngineRunner implements CallRunner, TermPart {
     }
   }
 
-  #prefetch(method: string, input: unknown, key: string): Promise<unknown> | undefined {
+  /** Waits at most `prefetchMs` for a call's rows. The call reads the rest synchronously. */
+  async #prefetch(method: string, input: unknown, key: string): Promise<void> {
     try {
-      return this.#running?.engine.prefetch?.(method, input, key) ?? this.#term.copy.untilRoom();
+      const reading = this.#running?.engine.prefetch?.(method, input, key) ??
+        this.#term.copy.untilRoom();
+      if (reading) await raceTimeout<unknown>(this.#type.host, prefetchMs, reading, () => {});
     } catch {
-      return undefined; // The call meets the same error.
-    }
-  }
-
-  async #runLater(
-    turn: Promise<unknown>,
-    method: string,
-    input: unknown,
-    context: SessionCallContext,
-  ): Promise<unknown> {
-    const { key } = context.sessionCall;
-    const running = this.#running;
-    this.#turns.set(key, turn);
-    await turn;
-    const isLastInLine = this.#turns.get(key) === turn;
-    if (isLastInLine) this.#turns.delete(key);
-    const wasRestarted = this.#running !== running;
-    if (wasRestarted || !this.#term.isOpen) throw this.#term.notOwner(false);
-    if (context.deadline() <= 0) {
-      const message = `the deadline passed while ${this.#type.name}/${key} was read from disk`;
-      throw new CallError("deadline_exceeded", message);
-    }
-    if (context.isAborted) throw context.signal.reason;
-    return await this.#run(method, input, context);
-  }
-
-  /** Runs a call, unless an earlier attempt has stored its result. */
-  async #run(method: string, input: unknown, context: SessionCallContext): Promise<unknown> {
-    const term = this.#term;
-    const earlier = this.#storedResult(context);
-    try {
-      const run = () => this.#running!.engine.call(method, input, context);
-      return term.answer(earlier === undefined ? await withoutCallContext(run) : decode(earlier));
-    } catch (error) {
-      return await term.fail(error);
+      // The call meets the same error.
     }
   }
 

@@ -146,13 +146,8 @@ export class RunStore {
   readonly #early: EarlySignals;
   /** The scheduled flush of the buffered changes. */
   #flushing: Promise<void> | undefined;
-  /**
-   * The turn of the event loop that `#flushing` waits for. If `beforeFlush` has shared it, the
-   * flush also waits for the microtasks of those who await it.
-   */
-  #barrier: { readonly passed: Promise<void>; isShared: boolean } | undefined;
-  /** The commit of `#flushing`. It is created when `committed` is first called. */
-  #committing: Promise<void> | undefined;
+  /** The turn of the event loop that `#flushing` waits for, until it has come. */
+  #barrier: Promise<void> | undefined;
   #isInAtomicChange = false;
   /** True if the buffered writes delete a row with events. No later write may share their flush. */
   #mustFlush = false;
@@ -451,26 +446,18 @@ export class RunStore {
    * Resolves in a later turn of the event loop, just before the flush. So the next changes join it.
    */
   beforeFlush(): Promise<void> {
-    if (this.#flushing === undefined) this.#flushSoon();
-    if (this.#barrier === undefined) return this.#host.barrier();
-    this.#barrier.isShared = true;
-    return this.#barrier.passed;
+    this.#flushSoon();
+    return this.#barrier ?? this.#host.barrier();
   }
 
   /** Settles when the log has all changes so far. */
-  appended(): Promise<void> | undefined {
-    return this.#flushing ?? this.#backlog.written;
+  async appended(): Promise<void> {
+    await (this.#flushing ?? this.#backlog.written);
   }
 
   /** Resolves when all changes so far are on the disks of all copies. */
-  committed(): Promise<unknown> {
-    if (this.#flushing === undefined) return this.#commitOf(this.#backlog.written);
-    this.#committing ??= this.#commitOf(this.#flushing);
-    return this.#committing;
-  }
-
-  async #commitOf(appended: Promise<void> | undefined): Promise<void> {
-    await appended;
+  async committed(): Promise<void> {
+    await this.appended();
     await this.#shard.committed();
   }
 
@@ -501,26 +488,25 @@ export class RunStore {
   #scheduleFlush(): void {
     const isDue = this.#mustFlush || this.#table.bufferedBytes >= earlyFlushBytes;
     if (isDue && !this.#isInAtomicChange) this.#flush();
-    if (this.#flushing === undefined) this.#flushSoon();
+    this.#flushSoon();
   }
 
-  /** Flushes in the next turn of the event loop. */
+  /** Schedules a flush, unless one is scheduled. */
   #flushSoon(): void {
-    const barrier = { passed: this.#host.barrier(), isShared: false };
-    const flush = (): Promise<void> | undefined => {
-      this.#flushing = undefined;
-      this.#committing = undefined;
-      this.#flush();
-      return this.#backlog.written;
-    };
-    this.#barrier = barrier;
-    this.#flushing = barrier.passed.then(() => {
-      this.#barrier = undefined;
-      // The callers of `beforeFlush` resume after this callback, so their changes need a moment
-      // more.
-      return barrier.isShared ? microtasksEnded().then(flush) : flush();
-    });
+    if (this.#flushing !== undefined) return;
+    this.#flushing = this.#flushInNextTurn();
     this.#flushing.catch(() => {});
+  }
+
+  async #flushInNextTurn(): Promise<void> {
+    this.#barrier = this.#host.barrier();
+    await this.#barrier;
+    this.#barrier = undefined;
+    // The callers of `beforeFlush` resume after this function, and their changes join the flush.
+    await microtasksEnded();
+    this.#flushing = undefined;
+    this.#flush();
+    await this.#backlog.written;
   }
 
   #flush(call?: CallResult): void {
