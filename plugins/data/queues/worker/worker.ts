@@ -161,7 +161,7 @@ export class Worker {
 
   /** True while it has a job of a queue. */
   runsJobOf(queue: string): boolean {
-    return this.queue === queue && this.runningWork.count > 0;
+    return this.queue === queue && this.#runningJobs > 0;
   }
 
   /** The name of its queue. */
@@ -169,11 +169,15 @@ export class Worker {
     return this.#owner.definition.name;
   }
 
-  /** Its jobs whose outcomes the queue may not know yet, unless it is idle in a long poll. */
   get runningWork(): RunningWork {
+    return { kind: "job", name: this.queue, count: this.#runningJobs };
+  }
+
+  /** Counts the jobs whose outcomes the queue may not know yet, unless it is idle in a long poll. */
+  get #runningJobs(): number {
     const isRunning = this.#runs.values().some((it) => it.outcome === undefined);
     const isIdle = !isRunning && this.#currentPoll?.waits === true;
-    return { kind: "job", name: this.queue, count: isIdle ? 0 : this.#runs.size };
+    return isIdle ? 0 : this.#runs.size;
   }
 
   /** Tells the queue at once that `mustWait` has changed, so that it offers jobs to others. */
