@@ -230,24 +230,24 @@ export type IncomingHandlers = Pick<ExchangeHandlers, "item" | "end" | "writable
 
 /** A call that waits at a {@linkcode CallGate}. One of its functions is called, unless it leaves. */
 export interface GatedCall {
-  /** Higher priorities pass first. */
-  readonly priority: Priority;
   /** For whom a gateway makes the call. Clients take turns. */
   readonly client: string | undefined;
   /** The time until its deadline, in ms. */
   readonly leftMs: number;
+  /** The size of an answer that waits in memory. An answer never leaves by itself. */
+  readonly heldBytes?: number;
   /** Its turn has come, or the link has failed. The gate is open until it returns. */
   resume(): void;
   /** It has waited too long. */
   refuse(): void;
 }
 
-/** Holds calls back while a link's peer cannot keep up with reading them. */
+/** Holds calls and their answers back while a link's send queue does not drain. */
 export interface CallGate {
   /** True if a call may be sent now. */
   readonly isOpen: boolean;
-  /** Counts a call that has been sent. */
-  sent(): void;
+  /** Counts a call or answer that has just been queued on the link. */
+  sent(bodyBytes: number): void;
   /** Queues a call while the gate is not open. Disposing of the result takes the call out. */
   wait(call: GatedCall): Disposable;
 }
@@ -270,8 +270,8 @@ export interface PeerLink {
   readonly full: boolean;
   /** True while few critical messages are queued, so more are accepted even if it is full. */
   readonly takesCritical?: boolean;
-  /** Paces calls, so that an overloaded peer gets only as many as it has time for. */
-  readonly gate?: CallGate;
+  /** Returns the gate that lets only as many calls of a priority pass as the link can carry. */
+  gate?(priority: Priority): CallGate;
   /** True while the link is at its limit of outgoing streams. Further ones are rejected. */
   readonly crowded: boolean;
   /**

@@ -3,7 +3,6 @@
  * @module
  */
 export * from "./breaker.ts";
-export * from "./call_window.ts";
 export * from "./cost.ts";
 export * from "./latency.ts";
 export * from "./quantile.ts";

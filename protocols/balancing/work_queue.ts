@@ -111,15 +111,31 @@ export class WorkQueue<T> {
     item.line.expedited.add(item);
   }
 
-  /** Dequeues the next item; undefined if the queue is empty. */
-  next(): WorkItem<T> | undefined {
+  /** Dequeues the next item, among those that pass `test`. Undefined if there is none. */
+  next(test?: (work: T) => boolean): WorkItem<T> | undefined {
     if (this.#size === 0) return undefined;
     const caller = nextShare(this.#lanes[this.#turns.next(this.#waits)]!);
     const line = nextShare(caller.lines);
     const expedited = line.expedited?.values().next().value;
-    const waiting = expedited ?? (line.newestFirst ? line.newest! : line.oldest!);
-    this.remove(waiting);
+    const due = expedited ?? (line.newestFirst ? line.newest! : line.oldest!);
+    const waiting = test === undefined || test(due.work)
+      ? due
+      : this.#items().find((it) => test(it.work));
+    if (waiting !== undefined) this.remove(waiting);
     return waiting;
+  }
+
+  /** Yields the items by priority, and each client's in their order. */
+  *#items(): Generator<WorkItem<T>> {
+    for (const caller of this.#lanes.flatMap((it) => [...it.values()])) {
+      for (const { newestFirst, newest, oldest } of caller.lines.values()) {
+        let item = newestFirst ? newest : oldest;
+        while (item !== undefined) {
+          yield item;
+          item = newestFirst ? item.before : item.after;
+        }
+      }
+    }
   }
 
   /** Records the time, in ms, that a dequeued item took to finish or to become asynchronous. */

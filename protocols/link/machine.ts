@@ -56,7 +56,6 @@ import {
   type Refusal,
   TypeCounters,
 } from "./types.ts";
-import { normalLane } from "../frame/prefix.ts";
 import { LowPriorityWindow } from "./pacing.ts";
 import { MessageValidator } from "./validation.ts";
 import { Violation } from "./violation.ts";
@@ -69,8 +68,6 @@ const firstMessageType = 0x0100;
 const linkOnlyCodes: ReadonlySet<string> = new Set(["superseded", "recycled", "idle"]);
 // The limit on queued pongs, against a peer that pings but does not read.
 const maxQueuedPongs = 16;
-/** The ids of pings behind calls are from here to twice as much, apart from those of other pings. */
-const firstCallPingId = 2 ** 30;
 const maxAckBytes = 1024;
 
 /** One end of a link. See {@linkcode LinkOptions}, {@linkcode LinkHandler}. */
@@ -307,15 +304,6 @@ export class LinkMachine<Owner = undefined> {
     return this.#peerClockMs;
   }
 
-  /** Sends a ping behind the queued messages of normal priority. @param id below 2^30. */
-  pingBehindCalls(id: number): void {
-    if (this.#state !== "up") return;
-    const lane = this.#writer.lanes[normalLane]!;
-    const clockMs = this.#sharesClock ? this.#nowMs : undefined;
-    const type = messageTypes["link.ping"];
-    writePing(lane, this.#version, type, firstCallPingId + id, this.#liveness!.silent, clockMs);
-  }
-
   /** Makes a dormant link ping at once, and at the normal interval for a while. */
   wake(nowMs: number): void {
     this.#liveness?.wake(nowMs);
@@ -541,9 +529,6 @@ export class LinkMachine<Owner = undefined> {
         needPayload("pong", start + 4, end);
         this.#peerClockMs = readPingClock(bytes, start, end);
         const id = readU32(bytes, start);
-        if (id >= firstCallPingId && id < 2 * firstCallPingId) {
-          return this.#handler.callsRead?.(id - firstCallPingId);
-        }
         this.#lowWindow?.answered(id);
         this.#pingForWindow();
         const tookMs = this.#liveness!.pong(id, this.#nowMs);

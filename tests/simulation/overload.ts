@@ -1,9 +1,10 @@
 /** Overload in virtual time, in which computing is otherwise free. */
+import assert from "node:assert/strict";
 import { codeOf } from "../../mod.ts";
 import type { Host } from "../../plugin.ts";
 import { Semaphore } from "../../plugins/shared/collections/semaphore.ts";
 import { TimeSlicer } from "../../plugins/shared/node/time_slicer.ts";
-import type { Simulation } from "../../simulation.ts";
+import type { LinkConditions, Simulation } from "../../simulation.ts";
 
 /** Until disposed, each step of a query or run occupies its host for some time. */
 export function slowSteps(stepMs: number): Disposable & { count: number } {
@@ -62,4 +63,54 @@ export async function offer(
   const counts: Record<string, number> = {};
   for (const it of await Promise.all(outcomes)) counts[it] = (counts[it] ?? 0) + 1;
   return counts;
+}
+
+/** The values that each of the `networks` carries in a second. */
+export const capacity = 30;
+
+export const networks: Record<string, Partial<LinkConditions>> = {
+  "a LAN": { bytesPerSecond: 500_000 },
+  "a jittery link": {
+    bytesPerSecond: 250_000,
+    delay: { kind: "exponential", minMs: 20, meanMs: 90 },
+  },
+  "a slow link": { bytesPerSecond: 125_000, delay: { kind: "constant", ms: 20 } },
+};
+
+/** Returns values that do not compress, of which a network carries `capacity` in a second. */
+export function valuesFor(sim: Simulation, network: Partial<LinkConditions>): Uint8Array[] {
+  const length = Math.floor(0.95 * network.bytesPerSecond! / capacity);
+  const noise = () => Uint8Array.from({ length }, () => sim.random.below(256));
+  return Array.from({ length: 64 }, noise);
+}
+
+/** The load, and the seconds that it takes to fill the network's buffers and the queues. */
+const loads = [
+  { factor: 0.5, fillSeconds: 2 },
+  { factor: 3, fillSeconds: 10 },
+  { factor: 1.2, fillSeconds: 30 },
+];
+const countedSeconds = 8;
+
+/** Checks that nothing fails below `capacity`, and that 70% of it is answered above it. */
+export async function checkCapacity(
+  sim: Simulation,
+  request: () => Promise<unknown>,
+): Promise<void> {
+  for (const { factor, fillSeconds } of loads) {
+    let answers = 0;
+    const counted = () => request().then(() => answers++);
+    const offering = offer(sim, factor * capacity, fillSeconds + countedSeconds, counted);
+    await sim.run(1000 * fillSeconds);
+    const earlier = answers;
+    await sim.run(1000 * countedSeconds);
+    const share = (answers - earlier) / countedSeconds / capacity;
+    const outcomes = await offering;
+    const summary = `at ${factor} times the capacity, ${share} of it: ${JSON.stringify(outcomes)}`;
+    // What a slow network holds in its buffers can still be too late.
+    const allowed = factor < 1 ? ["answered"] : ["answered", "overloaded", "deadline_exceeded"];
+    assert.ok(Object.keys(outcomes).every((it) => allowed.includes(it)), summary);
+    assert.ok(factor < 1 || share >= 0.7, summary);
+    await sim.run(10_000);
+  }
 }

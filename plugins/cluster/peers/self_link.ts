@@ -34,7 +34,6 @@ import {
 } from "../../../core/mod.ts";
 import { IntrusiveSet, type IntrusiveSetMember } from "../../shared/collections/intrusive_set.ts";
 import type { NodePeersSetup } from "./config.ts";
-import { LinkCallGate } from "./links/call_gate.ts";
 
 const { outputHighWaterBytes, maxOutputBytes, streamWindowBytes } = defaultLimits;
 /** The limit on in-flight requests. Their handlers have lower limits of their own. */
@@ -43,11 +42,6 @@ const maxExchanges = 65_536;
 const messageBytes = 64;
 /** The number of microtask passes after which the link yields to the event loop. */
 const passesInARow = 1000;
-/**
- * A ping of the gate takes as long as this many reads of a socket. A peer's calls arrive one read per
- * turn of the event loop, so local calls would crowd them out, and replication too, by making turns long.
- */
-const readsPerPing = 8;
 
 interface SelfLinkSetup {
   readonly host: Pick<Host, "log" | "barrier" | "wallTime" | "now" | "after">;
@@ -110,7 +104,6 @@ export class SelfLink implements PeerLink {
   readonly crowded = false;
   /** Tags are for policy decisions, which do not apply to this link. */
   readonly tags = {};
-  readonly gate: LinkCallGate;
   readonly #setup: SelfLinkSetup;
   readonly #since: number;
   readonly #exchanges = new IntrusiveSet<End>();
@@ -129,19 +122,6 @@ export class SelfLink implements PeerLink {
   constructor(setup: SelfLinkSetup) {
     this.#setup = setup;
     this.#since = setup.host.wallTime();
-    this.gate = new LinkCallGate(setup.host, {
-      exchanges: () => this.#exchanges.size,
-      heardAtMs: () => setup.host.now(),
-      ping: (id) => void this.#ping(id),
-    }, 0);
-  }
-
-  async #ping(id: number): Promise<void> {
-    // The runtime polls the sockets before each timer. Barriers would keep it from doing so.
-    for (let read = 0; read < readsPerPing; read++) {
-      await new Promise<void>((resolve) => this.#setup.host.after(0, resolve));
-    }
-    this.gate.answered(id);
   }
 
   get peer(): NodeDescription {
@@ -228,7 +208,6 @@ export class SelfLink implements PeerLink {
   /** Ends all open exchanges, and rejects further messages. */
   close(message: string): void {
     this.#closed = true;
-    queueMicrotask(() => this.gate.lift());
     const reason = { code: "link_lost", message, sent: true } as const;
     for (const near of this.#exchanges) {
       near.finish((it) => it.closed(reason));

@@ -34,6 +34,7 @@ import { keyClaims } from "../../shared/calls/key_claims.ts";
 import { ownTopicsChanged } from "../../shared/calls/topic_record.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { memoryShortages, nativeMemory } from "../../shared/node/memory_shortage.ts";
+import { RefusedWork } from "../../shared/node/refused_work.ts";
 import { MemoryGuard } from "./server/memory_guard.ts";
 import { methodFamilies } from "./server/meter.ts";
 import { config, settingsOf } from "./config.ts";
@@ -144,6 +145,8 @@ const plugin: Plugin<Services> = definePlugin({
       uses: [replicationLog],
     });
     scope.contribute(healthSources, () => node.health());
+    const refusedWork = scope.own(new RefusedWork(scope.host));
+    scope.contribute(healthSources, () => refusedWork.health());
     for (const family of memoryGuard.metrics()) scope.contribute(metricFamilies, family);
     for (const category of ["communication", "failover", "load_balancer"] as const) {
       scope.contribute(metricsSources, { category, gauges, read: () => node.metrics(category) });

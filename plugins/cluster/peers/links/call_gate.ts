@@ -1,132 +1,133 @@
 /**
- * Holds calls back on the caller's side while a link's peer cannot keep up with reading them.
+ * Keeps calls out of a link's send queue while the network or the peer does not take them.
  *
- * `protocols/balancing/call_window.ts` decides how many may pass. The others wait here, where they
- * cost the peer nothing, in the same order as in a server's backlog. A call is refused when it has
- * waited for half of its time. Once that has happened, the newest calls pass first, and the others
- * have little hope. So until the queue has emptied, further ones of that priority wait only for a tenth of their time.
+ * In that queue a call can be neither refused nor overtaken by a newer one, so at a lasting surplus
+ * each would arrive too late. Once the calls and answers of one priority have stood there for a
+ * while, further ones wait here instead (`plugins/shared/calls/wait_queue.ts`). Only this node's own
+ * queue counts: a round trip may be long or vary for reasons other than load.
  */
-import { CallWindow, type WorkItem, WorkQueue } from "@mycnet/protocols/balancing";
-import type { Priority } from "@mycnet/protocols/frame";
-import {
-  type CallGate,
-  Deadlines,
-  defaultTimeoutMs,
-  type GatedCall,
-  type Host,
-} from "../../../../core/mod.ts";
+import { type CallGate, Deadlines, type GatedCall, type Host } from "../../../../core/mod.ts";
+import { WaitQueue } from "../../../shared/calls/wait_queue.ts";
 
-/** The shares of its time for which a call waits, before and after another has waited in vain. */
-const waitShare = 1 / 2;
-const overloadedWaitShare = 1 / 10;
-/** The most calls that wait. */
+/** The bytes of calls that may stay unsent. They keep the connection busy between two writes. */
+const maxUnsentBytes = 64 * 1024;
+/** A burst may exceed that for this long, in ms. A fast connection needs no gate then. */
+const burstMs = 20;
+/** A connection that has taken longer counts as slow for this long, and gets no burst, in ms. */
+const slowMs = 1000;
+/** What a call takes besides its body, in bytes. */
+const headerBytes = 64;
+/** Calls are counted in groups of about this many bytes. */
+const groupBytes = 4096;
+/** The most calls that wait, and the most bytes of answers. */
 const maxWaiting = 65_536;
-/** With fewer requests in flight, a link has no queue worth measuring. */
-const minExchanges = 16;
-/** What a call takes from the share of its priority and its client, in the queue's unit of ms. */
-const callCost = 1;
+const maxHeldBytes = 32 * 1024 * 1024;
 
 /** What a gate needs of its link. */
 export interface GatedLink {
-  /** The number of requests in flight. */
-  exchanges(): number;
-  /** When the peer last sent anything. */
-  heardAtMs(): number;
-  /** Calls {@linkcode LinkCallGate.answered} when the peer has read what was sent so far. */
-  ping(id: number): void;
+  /** The bytes that were ever queued in the lane of the gate's priority, and those that have left. */
+  readonly lane: { readonly position: number; readonly taken: number };
+  /** True while the link takes nothing more, of any kind. */
+  isFull(): boolean;
+  /** False once the link is silent or is ending. That is not for calls to wait out here. */
+  isUsable(): boolean;
 }
 
-interface Waiter extends Disposable {
-  readonly call: GatedCall;
+/** Some calls in the lane, and the position at which the last of them ends. */
+interface UnsentCalls {
+  end: number;
+  bytes: number;
 }
 
-/** The gate of one link. */
+/** The gate of one priority of a link. */
 export class LinkCallGate implements CallGate {
   readonly #host: Pick<Host, "now" | "after" | "log">;
   readonly #link: GatedLink;
-  readonly #window: CallWindow;
-  /** Exists while calls wait. */
-  #waiting: { readonly queue: WorkQueue<Waiter>; readonly deadlines: Deadlines } | undefined;
-  /** The priorities of which a call has waited in vain. */
-  readonly #overloaded = new Set<Priority>();
+  readonly #waiting: WaitQueue<GatedCall>;
+  readonly #unsent: UnsentCalls[] = [];
+  #unsentBytes = 0;
+  #heldBytes = 0;
+  /** Since when too many bytes have been unsent. */
+  #behindSinceMs: number | undefined;
+  #slowUntilMs = -Infinity;
   /** True while a call is told that its turn has come. */
   #isAdmitting = false;
 
-  constructor(host: Pick<Host, "now" | "after" | "log">, link: GatedLink, roundTripMs?: number) {
+  constructor(host: Pick<Host, "now" | "after" | "log">, link: GatedLink) {
     this.#host = host;
     this.#link = link;
-    this.#window = new CallWindow(roundTripMs);
+    this.#waiting = new WaitQueue(new Deadlines(host));
   }
 
   get isOpen(): boolean {
-    return this.#isAdmitting || (this.#waiting === undefined && !this.#window.isFull);
+    if (this.#isAdmitting) return true;
+    const mustWait = this.#isBehind() || this.#waiting.size > 0 || this.#link.isFull();
+    return !mustWait || !this.#link.isUsable();
   }
 
-  sent(): void {
+  /** True if too many bytes are unsent, unless they may be a burst on a fast connection. */
+  #isBehind(): boolean {
+    if (this.#behindSinceMs === undefined) return false;
+    const nowMs = this.#host.now();
+    if (nowMs - this.#behindSinceMs >= burstMs) this.#slowUntilMs = nowMs + slowMs;
+    return nowMs < this.#slowUntilMs;
+  }
+
+  sent(bodyBytes: number): void {
+    const bytes = headerBytes + bodyBytes;
+    const end = this.#link.lane.position;
+    const last = this.#unsent.at(-1);
+    if (last !== undefined && last.bytes < groupBytes) {
+      last.end = end;
+      last.bytes += bytes;
+    } else this.#unsent.push({ end, bytes });
+    this.#unsentBytes += bytes;
     this.#isAdmitting = false;
-    if (!this.#window.send()) return;
-    this.#window.heard(this.#link.heardAtMs());
-    if (this.#window.limit !== Infinity || this.#link.exchanges() >= minExchanges) this.#ping();
+    // Queuing the call may have written it already.
+    if (this.#unsentBytes >= maxUnsentBytes) this.#forgetWritten();
+    if (this.#unsentBytes >= maxUnsentBytes) this.#behindSinceMs ??= this.#host.now();
   }
 
   wait(call: GatedCall): Disposable {
-    this.#waiting ??= { queue: new WorkQueue(), deadlines: new Deadlines(this.#host) };
-    const { queue, deadlines } = this.#waiting;
-    const timeMs = call.leftMs === Infinity ? defaultTimeoutMs : call.leftMs;
-    const share = this.#overloaded.has(call.priority) ? overloadedWaitShare : waitShare;
-    const late = deadlines.add(queue.size < maxWaiting ? share * timeMs : 0, () => {
-      this.#overloaded.add(call.priority);
-      queue.expire(place);
-      waiter[Symbol.dispose]();
-      call.refuse();
-    });
-    const waiter: Waiter = {
-      call,
-      [Symbol.dispose]: () => {
-        late.cancel();
-        queue.remove(place);
-        if (queue.size === 0 && queue === this.#waiting?.queue) this.#stopWaiting();
-      },
+    const hasRoom = this.#waiting.size < maxWaiting && this.#heldBytes < maxHeldBytes;
+    const { client, leftMs, heldBytes = 0 } = call;
+    this.#heldBytes += heldBytes;
+    const leave = (next: () => void) => (): void => {
+      this.#heldBytes -= heldBytes;
+      next();
     };
-    const place: WorkItem<Waiter> = queue.add(waiter, "", call.priority, call.client);
-    if (queue.size === 1) this.#ping();
-    return waiter;
+    return this.#waiting.add({
+      client,
+      leftMs: hasRoom ? leftMs : 0,
+      resume: leave(call.resume),
+      refuse: leave(call.refuse),
+    });
   }
 
-  /** Handles the answer to a ping. */
-  answered(id: number): void {
-    this.#window.answered(id, this.#host.now());
-    this.review();
-  }
-
-  /** Lets calls pass while there is room. Call it now and then, since a pong may have been dropped. */
+  /** Call it when output has left, or the link has changed. */
   review(): void {
-    while (this.#waiting !== undefined && !this.#window.isFull) {
-      const { queue } = this.#waiting;
-      const place = queue.next()!;
-      queue.took(place, callCost);
-      place.work[Symbol.dispose]();
+    this.#forgetWritten();
+    // Later, since the link may be in the middle of a write, or of telling others about its end.
+    if (this.#waiting.size > 0) queueMicrotask(() => this.#admit());
+  }
+
+  #admit(): void {
+    while (this.#waiting.size > 0) {
+      const hasRoom = this.#unsentBytes < maxUnsentBytes && !this.#link.isFull();
+      if (!hasRoom && this.#link.isUsable()) return;
+      const place = this.#waiting.next()!;
+      this.#waiting.took(place);
       this.#isAdmitting = true;
-      place.work.call.resume();
+      place.waiter.resume();
       this.#isAdmitting = false;
     }
-    if (this.#waiting !== undefined) this.#ping();
   }
 
-  /** Resumes all calls, because the link is silent or is ending. That is not theirs to wait for. */
-  lift(): void {
-    this.#window.lift();
-    this.review();
-  }
-
-  #stopWaiting(): void {
-    this.#waiting?.deadlines[Symbol.dispose]();
-    this.#waiting = undefined;
-    this.#overloaded.clear();
-  }
-
-  #ping(): void {
-    const id = this.#window.duePing(this.#host.now());
-    if (id !== undefined) this.#link.ping(id);
+  #forgetWritten(): void {
+    const unsent = this.#unsent;
+    while (unsent.length > 0 && unsent[0].end <= this.#link.lane.taken) {
+      this.#unsentBytes -= unsent.shift()!.bytes;
+    }
+    if (this.#unsentBytes < maxUnsentBytes) this.#behindSinceMs = undefined;
   }
 }

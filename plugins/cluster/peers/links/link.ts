@@ -15,7 +15,7 @@
  * Queued output is bounded. Senders wait above the high-water mark. If they do not wait and the
  * peer does not read, the machine closes the link at `maxOutputBytes`.
  */
-import type { MessageFields } from "@mycnet/protocols/frame";
+import type { MessageFields, Priority } from "@mycnet/protocols/frame";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import {
   defaultLimits,
@@ -160,8 +160,8 @@ export class Link implements ExchangeLink {
   readonly #intake: Intake;
   readonly #resolveGone: () => void;
   #compression: LinkCompressor | undefined;
-  /** Created by the first call. */
-  #gate: LinkCallGate | undefined;
+  /** Each is created by the first call of its priority. */
+  readonly #gates = new Map<Priority, LinkCallGate>();
   #isWan = false;
   readonly #hasCertificate: boolean;
   #policyListener: Disposable | undefined;
@@ -232,7 +232,10 @@ export class Link implements ExchangeLink {
       connection,
       host,
       batch: setup.batch,
-      took: () => this.#writeWaiters.made(),
+      took: () => {
+        this.#reviewGates();
+        this.#writeWaiters.made();
+      },
     });
     this.#intake = new Intake({
       connection,
@@ -297,18 +300,18 @@ export class Link implements ExchangeLink {
     return this.streams.crowded;
   }
 
-  get gate(): LinkCallGate {
-    this.#gate ??= this.#newGate();
-    return this.#gate;
+  gate(priority: Priority): LinkCallGate {
+    return this.#gates.get(priority) ?? this.#addGate(priority);
   }
 
-  #newGate(): LinkCallGate {
-    const ping = (id: number): void => {
-      this.#machine.pingBehindCalls(id);
-      this.wrote();
-    };
-    const link = { exchanges: () => this.streams.size, heardAtMs: () => this.heardAtMs, ping };
-    return new LinkCallGate(this.#host, link, this.roundTripMs);
+  #addGate(priority: Priority): LinkCallGate {
+    const gate = new LinkCallGate(this.#host, {
+      lane: this.streams.lane(priority),
+      isFull: () => this.streams.full,
+      isUsable: () => this.usable,
+    });
+    this.#gates.set(priority, gate);
+    return gate;
   }
 
   get catchingUp(): PeerLink["catchingUp"] {
@@ -439,7 +442,7 @@ export class Link implements ExchangeLink {
       const wasUp = this.#machine.state === "up";
       this.#machine.goodbye(code, message, this.#host.now(), limited);
       if (wasUp) this.#events.draining(this, code, message, "us");
-      this.#liftGate();
+      this.#reviewGates();
       this.#scheduleOutputAndTimer();
     }
     return this.gone;
@@ -595,18 +598,11 @@ export class Link implements ExchangeLink {
 
   healthChanged(): void {
     this.#events.health(this);
-    if (!this.usable) this.#liftGate();
+    if (!this.usable) this.#reviewGates();
   }
 
-  /** The peer has read the calls before a ping of the gate. */
-  callsRead(id: number): void {
-    this.#gate?.answered(id);
-  }
-
-  /** The calls resume later, when the other layers know what has become of the link. */
-  #liftGate(): void {
-    const gate = this.#gate;
-    if (gate !== undefined) queueMicrotask(() => gate.lift());
+  #reviewGates(): void {
+    for (const gate of this.#gates.values()) gate.review();
   }
 
   /** See {@linkcode LinkEvents}. */
@@ -614,7 +610,6 @@ export class Link implements ExchangeLink {
     if (tookMs !== undefined) this.#compression?.measured(tookMs);
     if (this.#isWan && tookMs !== undefined) this.#writer.measuredWan(tookMs);
     this.#events.checked(this, tookMs);
-    if (tookMs !== undefined) this.#gate?.review();
   }
 
   /** The peer said goodbye. */
@@ -622,7 +617,7 @@ export class Link implements ExchangeLink {
     if (this.goodbyeSaid !== undefined) return;
     this.goodbyeSaid = { code, by: "peer" };
     this.#events.draining(this, code, message, "peer");
-    this.#liftGate();
+    this.#reviewGates();
   }
 
   /** Handles the closing of the machine. */
@@ -635,7 +630,7 @@ export class Link implements ExchangeLink {
     this.#caughtUp?.resolve();
     this.#writeWaiters.close(`the link closed: ${reason.message}`);
     this.#events.down(this, reason);
-    this.#liftGate();
+    this.#reviewGates();
     // Remaining output (a goodbye or a refusal) is still sent, if the peer reads it in time.
     this.#closeTimer = this.#host.after(closeTimeoutMs, () => this.connection.destroy());
     this.#writer.finish();

@@ -41,7 +41,6 @@ interface ReceivingLink extends ExchangeLink {
   acked(payload: Uint8Array): void;
   healthChanged(): void;
   checked(tookMs: number | undefined): void;
-  callsRead(id: number): void;
   parting(code: string, message: string): void;
   down(reason: LinkCloseReason): void;
   destroy(message: string): Promise<void>;
@@ -258,10 +257,6 @@ export class Receiver implements LinkHandler<LinkExchange> {
 
   checked(tookMs: number | undefined): void {
     this.#link.checked(tookMs);
-  }
-
-  callsRead(id: number): void {
-    this.#link.callsRead(id);
   }
 
   goodbye(code: string, message: string): void {

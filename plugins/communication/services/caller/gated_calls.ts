@@ -5,25 +5,27 @@ import type { CallPlan } from "./attempts.ts";
 /** The failure of a call that has waited at a gate in vain. */
 export const gateRefusal: Failure = {
   code: "overloaded",
-  message: "the node cannot keep up with its calls, so this one was not sent",
+  message: "the link to the node cannot carry all calls, so this one was not sent",
   mayHaveRun: false,
-  remedy: "Add nodes, or make fewer concurrent calls. Give urgent calls a higher priority.",
+  remedy: "Add nodes, or make fewer or smaller calls. Give urgent calls a higher priority.",
 };
 
-/** Returns the gate at which a call must wait, if any. Critical calls and streams never do. */
-export function closedGate(
-  { gate }: PeerLink,
-  { priority, target }: CallPlan,
+/** Returns the gate that a call passes. Critical calls and streams pass none. */
+export function gateOf(
+  link: PeerLink,
+  { priority = "normal", target }: CallPlan,
 ): CallGate | undefined {
-  if (gate === undefined || gate.isOpen) return undefined;
-  return priority === "critical" || target.streaming || target.uploads ? undefined : gate;
+  const isExempt = priority === "critical" || target.streaming || target.uploads;
+  return isExempt ? undefined : link.gate?.(priority);
+}
+
+/** Returns the gate at which a call must wait, if any. */
+export function closedGate(link: PeerLink, plan: CallPlan): CallGate | undefined {
+  const gate = gateOf(link, plan);
+  return gate?.isOpen === false ? gate : undefined;
 }
 
 /** Returns what decides a call's place at a gate. */
 export function placeAtGate(plan: CallPlan, spentMs: number): Omit<GatedCall, "resume" | "refuse"> {
-  return {
-    priority: plan.priority ?? "normal",
-    client: plan.plainMetadata?.client,
-    leftMs: plan.timeoutMs - spentMs,
-  };
+  return { client: plan.plainMetadata?.client, leftMs: plan.timeoutMs - spentMs };
 }

@@ -1,18 +1,19 @@
 /**
  * The calls that wait because all their servers are full (server/places.ts).
  *
- * Each method has one queue, ordered by priority and then by age. It keeps one request for places
+ * Each method has one queue (`plugins/shared/calls/wait_queue.ts`). It keeps one request for places
  * open at each full server, so an input is not sent again until it has a place. New calls skip
  * those servers, and so cannot overtake the calls that wait.
  */
 import { defined } from "@mycnet/protocols/codec";
-import { messageTypes, priorities, type Priority } from "@mycnet/protocols/frame";
+import { messageTypes } from "@mycnet/protocols/frame";
 import {
   type Deadline,
   type Deadlines,
   type Exchange,
   withoutCallContext,
 } from "../../../../core/mod.ts";
+import { type Waiter, WaitQueue } from "../../../shared/calls/wait_queue.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
 import { type PlaceRequest, placesRoute, type UnusedPlaces } from "../place_wire.ts";
 import type { ServerNode } from "../routing/server_node.ts";
@@ -26,9 +27,7 @@ const reviewMs = 500;
 const maxResumed = 100;
 
 /** A call in a queue. */
-export interface QueuedCall {
-  readonly priority: Priority;
-  readonly startedAt: number;
+export interface QueuedCall extends Waiter {
   /** Returns the servers that it may go to. */
   servers(): readonly ServerNode[];
   /** Continues the call. @param granted the server that has reserved a place for it, if any. */
@@ -83,7 +82,7 @@ interface QueueOwner {
 export class PlaceQueue {
   readonly #route: string;
   readonly #owner: QueueOwner;
-  readonly #calls: QueuedCall[] = [];
+  readonly #calls: WaitQueue<QueuedCall>;
   /** The open requests for places, by server. */
   readonly #requests = new Map<string, OpenRequest>();
   #review: Deadline | undefined;
@@ -91,6 +90,7 @@ export class PlaceQueue {
   constructor(route: string, owner: QueueOwner) {
     this.#route = route;
     this.#owner = owner;
+    this.#calls = new WaitQueue(owner.deadlines);
     this.#reviewLater();
   }
 
@@ -101,31 +101,33 @@ export class PlaceQueue {
 
   /** See {@linkcode PlaceQueues.add}. */
   add(call: QueuedCall, full: readonly ServerNode[]): Disposable | undefined {
-    if (this.#calls.length >= maxQueuedCalls) return undefined;
-    const before = this.#calls.findLastIndex((it) => !goesFirst(call, it));
-    this.#calls.splice(before + 1, 0, call);
+    if (this.#calls.size >= maxQueuedCalls) return undefined;
+    const place = this.#calls.add(call);
     for (const server of full) {
-      if (!this.isFull(server.id)) this.#request(server, this.#calls.length);
+      if (!this.isFull(server.id)) this.#request(server, this.#calls.size);
     }
-    return { [Symbol.dispose]: () => this.#remove(call) };
+    return {
+      [Symbol.dispose]: () => {
+        place[Symbol.dispose]();
+        this.#closeIfEmpty();
+      },
+    };
   }
 
-  #remove(call: QueuedCall): void {
-    const index = this.#calls.indexOf(call);
-    if (index < 0) return;
-    this.#calls.splice(index, 1);
-    this.#closeIfEmpty();
-  }
-
-  /** Removes and returns the first calls that pass a test. */
+  /** Removes and returns the next calls that pass a test. */
   #takeCalls(most: number, test: (call: QueuedCall) => boolean): QueuedCall[] {
-    const taken = this.#calls.values().filter(test).take(most).toArray();
-    for (const call of taken) this.#calls.splice(this.#calls.indexOf(call), 1);
+    const taken: QueuedCall[] = [];
+    while (taken.length < most) {
+      const place = this.#calls.next(test);
+      if (place === undefined) break;
+      this.#calls.took(place);
+      taken.push(place.waiter);
+    }
     return taken;
   }
 
   #closeIfEmpty(): void {
-    if (this.#calls.length > 0 || this.#review === undefined) return;
+    if (this.#calls.size > 0 || this.#review === undefined) return;
     this.#review.cancel();
     this.#review = undefined;
     this.#owner.closed();
@@ -153,7 +155,7 @@ export class PlaceQueue {
       call.servers().some((it) => it.id === server.id);
     const calls = this.#takeCalls(count, mayUseIt);
     if (calls.length < count) this.#request(server, 0, { id, count: count - calls.length });
-    else if (this.#calls.length > 0) this.#request(server, this.#calls.length);
+    else if (this.#calls.size > 0) this.#request(server, this.#calls.size);
     this.#closeIfEmpty();
     for (const call of calls) call.resume(server.id);
   }
@@ -203,9 +205,4 @@ function openRequest(
   } catch {
     return undefined;
   }
-}
-
-function goesFirst(call: QueuedCall, other: QueuedCall): boolean {
-  if (call.priority === other.priority) return call.startedAt < other.startedAt;
-  return priorities.indexOf(call.priority) < priorities.indexOf(other.priority);
 }

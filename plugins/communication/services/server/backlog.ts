@@ -3,15 +3,12 @@
  *
  * CPU-bound handlers block the event loop, and requests still in the sockets are then neither
  * answered nor refused, however urgent they are. So handlers start for only a few milliseconds per
- * turn. Further calls are still read, which is cheap, and wait here in the order of
- * `protocols/balancing/work_queue.ts`. Between time slices, the event loop sends responses and
+ * turn. Further calls are still read, which is cheap, and wait here by the rule of
+ * `plugins/shared/calls/wait_queue.ts`. Between time slices, the event loop sends responses and
  * reads more requests.
  *
- * A call that has waited for half of its time is refused. A critical one waits until its deadline.
  * The time that a call spent in the socket is unknown, and is estimated as the event loop's lag.
- * The lag is counted a second time, because a handler's awaits will suffer it again.
  */
-import { type WorkItem, WorkQueue } from "@mycnet/protocols/balancing";
 import type { Priority } from "@mycnet/protocols/frame";
 import {
   type CachedClock,
@@ -21,6 +18,7 @@ import {
   type Timer,
   withoutCallContext,
 } from "../../../../core/mod.ts";
+import { type Waiter, waitLimitMs, WaitQueue } from "../../../shared/calls/wait_queue.ts";
 import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
 import type { ServedCall } from "./served_call.ts";
 
@@ -38,13 +36,11 @@ const maxStride = 16;
 const shortMs = 0.25;
 /** Event loop lag below this is ignored. */
 const minLagMs = 10;
-/** The time assumed for a call that has no deadline. */
-const assumedDeadlineMs = 5000;
 
-interface WaitingCall extends Disposable {
+interface WaitingCall extends Waiter {
   readonly call: ServedCall;
   readonly body: Uint8Array;
-  /** The monotonic time at which the call is refused. */
+  /** The monotonic time at which the call is refused. Its timer may be late in a busy process. */
   readonly untilMs: number;
 }
 
@@ -62,7 +58,7 @@ interface BacklogDependencies {
  */
 export class Backlog implements Disposable {
   readonly #deps: BacklogDependencies;
-  readonly #queue = new WorkQueue<WaitingCall>();
+  readonly #queue: WaitQueue<WaitingCall>;
   readonly #lag: Lag;
   #working = false;
   #unseen = 1;
@@ -82,6 +78,7 @@ export class Backlog implements Disposable {
 
   constructor(deps: BacklogDependencies) {
     this.#deps = deps;
+    this.#queue = new WaitQueue(deps.deadlines);
     this.#lag = new Lag(deps.host);
   }
 
@@ -97,7 +94,7 @@ export class Backlog implements Disposable {
     if (this.#turnMs === undefined) this.#turn();
     if (this.#lateMs > 0) {
       call.arrivedBefore(this.#lateMs);
-      if (this.#waitLimitMs(call) <= 0) return false;
+      if (this.#leftMs(call) <= 0) return false;
     }
     if (this.#queue.size > 0 || this.#spentMs >= busyMs) return false;
     if (--this.#unseen > 0) return true;
@@ -128,21 +125,17 @@ export class Backlog implements Disposable {
 
   /** Queues a call. @param body Valid only until this method returns. */
   add(call: ServedCall, body: Uint8Array): void {
-    const { clock, deadlines } = this.#deps;
-    const limitMs = this.#waitLimitMs(call);
-    const waiting: WaitingCall = {
+    const leftMs = this.#leftMs(call);
+    call.waiting = this.#queue.add({
+      caller: call.caller.id,
+      client: call.metadata.client,
+      priority: call.priority,
+      leftMs,
+      refuse: () => call.refuse(),
       call,
       body: ownedBytes(body),
-      untilMs: clock.now() + limitMs,
-      [Symbol.dispose]: () => {
-        late.cancel();
-        this.#queue.remove(place);
-      },
-    };
-    const { caller, priority, metadata } = call;
-    const place = this.#queue.add(waiting, caller.id, priority, metadata.client);
-    const late = deadlines.add(limitMs, () => this.#refuse(place));
-    call.waiting = waiting;
+      untilMs: this.#deps.clock.now() + waitLimitMs({ leftMs, priority: call.priority }),
+    });
     if (!this.#working) void withoutCallContext(() => this.#work());
   }
 
@@ -151,25 +144,16 @@ export class Backlog implements Disposable {
    * there is none.
    */
   makeRoom(caller: string, priority: Priority): boolean {
-    const place = this.#queue.dispensable(caller, priority);
-    place?.work.call.refuse();
-    return place !== undefined;
+    return this.#queue.makeRoom(caller, priority);
   }
 
   [Symbol.dispose](): void {
     this.#lag[Symbol.dispose]();
   }
 
-  /** Returns how much longer a call may wait. */
-  #waitLimitMs(call: ServedCall): number {
-    const leftMs = call.deadline();
-    const timeMs = leftMs === Infinity ? assumedDeadlineMs : leftMs;
-    return call.priority === "critical" ? timeMs : timeMs / 2 - this.#lateMs;
-  }
-
-  #refuse(place: WorkItem<WaitingCall>): void {
-    this.#queue.expire(place);
-    place.work.call.refuse();
+  /** Returns a call's time less the lag, which its handler's awaits and its answer will suffer. */
+  #leftMs(call: ServedCall): number {
+    return call.deadline() - (call.priority === "critical" ? 0 : 2 * this.#lateMs);
   }
 
   async #work(): Promise<void> {
@@ -181,7 +165,9 @@ export class Backlog implements Disposable {
       for (let nowMs = sinceMs; nowMs - sinceMs < sliceMs;) {
         const place = this.#queue.next();
         if (place === undefined) break;
-        this.#begin(place, nowMs);
+        const { call, body, untilMs } = place.waiter;
+        if (nowMs < untilMs) this.#deps.begin(call, body);
+        else place.refuse();
         const beganMs = nowMs;
         nowMs = host.now();
         this.#queue.took(place, nowMs - beganMs);
@@ -189,13 +175,6 @@ export class Backlog implements Disposable {
     }
     this.#working = false;
     this.#spentMs = 0;
-  }
-
-  #begin(place: WorkItem<WaitingCall>, nowMs: number): void {
-    const { work } = place;
-    if (nowMs >= work.untilMs) return this.#refuse(place);
-    work[Symbol.dispose]();
-    this.#deps.begin(work.call, work.body);
   }
 }
 

@@ -19,6 +19,7 @@ import {
   type AnySchema,
   asPromise,
   CallError,
+  type CallGate,
   codeOf,
   codeOfReset,
   controlMethod,
@@ -48,6 +49,7 @@ import {
 import { affinityOf } from "../../../shared/calls/relation.ts";
 import type { IntrusiveSetMember } from "../../../shared/collections/intrusive_set.ts";
 import { EncodedResult, valueOfResult } from "../../../shared/encoding/encoded_result.ts";
+import { workRefused } from "../../../shared/node/refused_work.ts";
 import { isFromGateway } from "../authorization/call_check.ts";
 import { GatewayRequest } from "../authorization/gateway_request.ts";
 import type { ParsedUpload } from "../items.ts";
@@ -232,6 +234,7 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
 
   /** Fails the call with `overloaded` without starting it. */
   refuse(): void {
+    this.#noteRefusal();
     const { service, name } = this.method;
     const left = this.#deadlineAt === Infinity
       ? ""
@@ -244,6 +247,11 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
         "Serve it on more nodes, or make fewer concurrent calls. Give urgent calls a higher " +
         "priority.",
     });
+  }
+
+  #noteRefusal(): void {
+    const { service, name } = this.method;
+    this.#owner.host.emit(workRefused, `calls of ${service.name}/${name}`);
   }
 
   // Events of the exchange.
@@ -452,9 +460,8 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     try {
       const { value } = parsed;
       const body = value instanceof EncodedResult ? value.bytes : encodeBodyShared(value, "output");
-      const { link } = this.#exchange;
-      // A link copies the body at once, but a response that has to wait needs its own copy.
-      this.respond(link === undefined || link.full ? copyOf(body) : body);
+      // A link copies the body at once.
+      this.respond(this.#exchange.link === undefined ? copyOf(body) : body);
     } catch (error) {
       this.threw(error);
     }
@@ -465,10 +472,13 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     // complete one.
     if (this.#aborted !== undefined && !this.#exchange.keeps) return this.threw(this.#aborted);
     const { link } = this.#exchange;
+    const gate = this.priority === "critical" ? undefined : link?.gate?.(this.priority);
+    if (gate?.isOpen === false && this.#isRepeatable) return this.#respondInTurn(gate, body);
     if (link?.full && !(this.priority === "critical" && link.takesCritical)) {
       // Wait, or a burst of large responses would overflow the link's buffer.
+      const kept = copyOf(body);
       link.writable(undefined, body.length).then(
-        () => this.over ? this.finish() : this.respond(body),
+        () => this.over ? this.finish() : this.respond(kept),
         (error) => codeOf(error) === "overloaded" ? this.fail(responseQueueFull) : this.finish(),
       );
       return;
@@ -478,7 +488,30 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     const retryBudget = this.retriesLeft === this.#budget ? undefined : this.retriesLeft;
     if (retryBudget === undefined && loadHint === undefined) this.#exchange.respond(body);
     else this.#exchange.respond(body, { retryBudget, loadHint });
+    gate?.sent(body.length);
     this.finish();
+  }
+
+  /** True if the call may be refused even after its handler has run. */
+  get #isRepeatable(): boolean {
+    const { definition, streaming, isSession } = this.method;
+    const { readOnly, idempotent } = definition as { readOnly?: boolean; idempotent?: boolean };
+    return !streaming && (isSession ? readOnly : idempotent) === true;
+  }
+
+  /** If the link cannot carry all answers, each would arrive too late unless some are left out. */
+  #respondInTurn(gate: CallGate, body: Uint8Array): void {
+    const kept = copyOf(body);
+    gate.wait({
+      client: this.metadata.client,
+      leftMs: this.deadline(),
+      heldBytes: body.length,
+      resume: () => this.over ? this.finish() : this.respond(kept),
+      refuse: () => {
+        this.#noteRefusal();
+        this.fail(responseQueueFull);
+      },
+    });
   }
 
   threw(error: unknown): void {

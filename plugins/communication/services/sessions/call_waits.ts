@@ -1,6 +1,6 @@
 /**
  * What an outgoing session call waits for between two attempts: a backoff pause, room on a congested
- * link, or its place at a link's gate (the limit on calls in flight to one peer).
+ * link, or its place at a link's gate.
  *
  * Most calls are answered at their first attempt, so a call creates this object only when it waits.
  */

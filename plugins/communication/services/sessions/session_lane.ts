@@ -36,6 +36,8 @@ export class Lane {
   readonly calls: RoutedCall[];
   /** True once a call was sent ahead of its turn. */
   isPipelined = false;
+  /** True from when a call is too late for lack of capacity, until all calls are in flight. */
+  isBehind = false;
   /** How long its calls have taken from their turn to their answer. */
   readonly durations: RecentDurations = new RecentDurations();
   /** How many calls may be in flight. After a refusal it is negative, and has to grow back. */
@@ -56,12 +58,13 @@ export class Lane {
   fill(): void {
     const { calls } = this;
     while (this.#next < Math.min(calls.length, this.#window)) {
-      const at = this.#next;
-      if (!calls[at].sendAfter(calls[at - 1])) return;
+      const call = calls[this.#next];
+      if (!call.sendAfter(calls[this.#next - 1])) return;
       this.isPipelined = true;
-      // Sending may have finished calls, and so moved `#next`.
-      if (this.#next === at) this.#next++;
+      // Sending may have finished this call or others, and so moved them.
+      if (calls[this.#next] === call) this.#next++;
     }
+    if (this.#next >= calls.length) this.isBehind = false;
   }
 
   /** An attempt has failed, so the owner will refuse those that were sent after it. */

@@ -10,6 +10,7 @@ import { type AddedJob, CallError, type Deadline, onAbort, textOf } from "../../
 import { ChurnSet } from "../../../shared/collections/churn_set.ts";
 import { BatchSize, type NewJob, type QueueSettings } from "../../shared/jobs.ts";
 import { RecentDurations } from "../../../shared/calls/recent_durations.ts";
+import { workRefused } from "../../../shared/node/refused_work.ts";
 import type { Connection } from "../requests/connection.ts";
 import { queueFull, refusedPart } from "../requests/wire.ts";
 
@@ -173,10 +174,9 @@ export class Adder {
     const input = { settings: this.#settings, groups: batch.map((it) => it.jobs) };
     this.#request = request;
     try {
-      const results = await this.#connection.request(this.#queue, "add", input, {
-        signal,
-        timeout,
-      });
+      // The adds have waited here already, and one refusal would fail them all.
+      const options = { signal, timeout, priority: "high" } as const;
+      const results = await this.#connection.request(this.#queue, "add", input, options);
       this.#problem = undefined;
       this.#durations.record("add", sinceMs, this.#connection.host.now());
       this.#answerAdds(batch, results);
@@ -223,6 +223,7 @@ export class Adder {
   }
 
   #overloaded(): CallError {
+    this.#connection.host.emit(workRefused, `jobs of the queue ${this.#queue}`);
     const message = `add() of the queue "${this.#queue}" waited too long behind earlier adds`;
     const remedy = "Nothing was added. Add jobs more slowly, or raise the timeout.";
     return new CallError("overloaded", message, { remedy });

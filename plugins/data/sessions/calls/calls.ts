@@ -30,6 +30,7 @@ import {
   nestedClientDigest,
 } from "../../../shared/calls/gateway_client.ts";
 import { kindOfWork, RecentDurations } from "../../../shared/calls/recent_durations.ts";
+import { workRefused } from "../../../shared/node/refused_work.ts";
 import { causeOfHandler, causeOfTransaction } from "../handlers/causes.ts";
 import { Effects } from "../handlers/draft.ts";
 import { HandlerRun } from "../handlers/handler_run.ts";
@@ -417,7 +418,9 @@ export class Calls {
     const isRetry = this.#term.resultOf(client, sequence) !== undefined;
     const nowMs = this.#type.host.now();
     const refusal = this.#durations.refusal(kind, context.deadline(), nowMs, nowMs - arrivedMs);
-    if (refusal !== undefined && !isRetry) throw refusal;
+    if (refusal === undefined || isRetry) return;
+    this.#type.host.emit(workRefused, `calls of ${this.#type.name}/${method.name}`);
+    throw refusal;
   }
 
   /**

@@ -1,13 +1,11 @@
 /**
  * Admission control for queries, counts and listings: only as many run as can finish in time.
  *
- * The others wait in the order of `protocols/balancing/work_queue.ts`, and are refused after half
- * of their timeout, like calls. Admission happens at both ends:
+ * The others wait by the rule of `plugins/shared/calls/wait_queue.ts`. Admission happens at both ends:
  * - A host admits each request, which protects it from all callers.
  * - A caller admits each whole query. A query needs the answers of all hosts, so if only the hosts
  *   shed load, each would refuse different queries and hardly any would complete.
  */
-import { WorkQueue } from "@mycnet/protocols/balancing";
 import type { Priority } from "@mycnet/protocols/frame";
 import {
   abortedError,
@@ -23,7 +21,9 @@ import {
   statedReason,
   withCallSignal,
 } from "../../../../core/mod.ts";
+import { type Waiter, WaitQueue } from "../../../shared/calls/wait_queue.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
+import { workRefused } from "../../../shared/node/refused_work.ts";
 import { ConcurrencyLimit } from "./concurrency_limit.ts";
 
 /** The most waiting queries of one caller. The total for all callers is twice this. */
@@ -61,7 +61,7 @@ export interface AdmittedQuery {
 /** The queries of one kind. */
 interface Gate {
   readonly limit: ConcurrencyLimit;
-  readonly waiting: WorkQueue<() => void>;
+  readonly waiting: WaitQueue<Waiter & { start(): void }>;
   running: number;
 }
 
@@ -140,27 +140,28 @@ export class QueryAdmission implements Disposable {
   #gateOf(kind: string): Gate {
     const known = this.#gates.get(kind);
     if (known !== undefined) return known;
-    const gate: Gate = { limit: new ConcurrencyLimit(), waiting: new WorkQueue(), running: 0 };
+    const waiting: Gate["waiting"] = new WaitQueue(this.#deadlines);
+    const gate: Gate = { limit: new ConcurrencyLimit(), waiting, running: 0 };
     this.#gates.set(kind, gate);
     return gate;
   }
 
   /** Returns how long it has waited, in whole ms. */
   async #waitForSlot({ waiting }: Gate, request: QueryRequest): Promise<number> {
-    const { caller, client, priority = "normal", timeoutMs, signal } = request;
+    const { kind, caller, client, priority, isContinued, timeoutMs, signal } = request;
     if (signal?.aborted) throw abortedError(signal);
     if (!this.#waitingQuota.take(caller)) throw tooManyQueries(request, "found no room to wait");
     const sinceMs = this.#host.now();
     const turn = Promise.withResolvers<void>();
-    const place = waiting.add(turn.resolve, caller, priority, client);
-    if (request.isContinued) waiting.expedite(place);
-    const limitMs = Math.ceil(timeoutMs / 2);
-    using _timer = this.#host.after(limitMs, () => {
-      waiting.expire(place);
-      turn.reject(tooManyQueries(request, `did not start within ${limitMs} ms`));
-    });
+    const refuse = (): void => {
+      this.#host.emit(workRefused, kind);
+      turn.reject(tooManyQueries(request, `did not start within ${Math.ceil(timeoutMs / 2)} ms`));
+    };
+    const start = turn.resolve;
+    const waiter = { caller, client, priority, isContinued, leftMs: timeoutMs, refuse, start };
+    const place = waiting.add(waiter);
     using _listener = signal && onAbort(signal, () => {
-      waiting.remove(place);
+      place[Symbol.dispose]();
       turn.reject(abortedError(signal));
     });
     try {
@@ -210,10 +211,9 @@ class Slot implements AdmittedQuery, Disposable {
     this.#isHeld = false;
     while (gate.running < gate.limit.value && gate.waiting.size > 0) {
       const next = gate.waiting.next()!;
-      // Callers take turns, one query each.
-      gate.waiting.took(next, 1);
+      gate.waiting.took(next);
       gate.running++;
-      next.work();
+      next.waiter.start();
     }
   }
 }

@@ -67,7 +67,7 @@ Deno.test("a caller's waiting queries are bounded, and stalled ones free their s
   };
   // The waiting queries' own timers are set later than the one that notices stalls.
   const admission = new QueryAdmission({ now: () => nowMs, after });
-  const request = { kind: "counts", caller: "flood", timeoutMs: 1000 };
+  const request = { kind: "counts", caller: "flood", timeoutMs: 60_000 };
   const stall = () => admission.run(request, () => new Promise(() => {}));
   for (let left = new ConcurrencyLimit().value; left > 0; left--) stall();
   await Promise.resolve();
