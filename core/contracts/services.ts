@@ -573,7 +573,7 @@ export interface ServeOptions {
   /**
    * How many calls run at once on this node, from all callers: a number for the whole service, or
    * one for each method that has a limit. Further calls go to another server, or wait for a free
-   * place within their timeout. Default: unlimited.
+   * place for up to half of their timeout. Default: unlimited.
    */
   readonly concurrency?: number | Readonly<Record<string, number | undefined>>;
   /**

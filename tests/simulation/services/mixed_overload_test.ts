@@ -26,7 +26,8 @@ async function start(sim: Simulation): Promise<SessionWorld> {
   const world = await SessionWorld.start(sim, "abc", list);
   for (const { value: node } of world.hosts) {
     node.serve(sink, { take() {} });
-    node.host(blobs);
+    // A rate spreads the table from the start, so that no shard has a reason to move.
+    node.host(blobs, {}, { rate: { perSecond: 100_000 } });
   }
   await sim.run(20_000);
   return world;
@@ -107,8 +108,7 @@ extendedScenario(
     await checkOverload(
       world,
       [world.caller],
-      // One host leads the table, and half of its link is left for the puts.
-      { calls: 1.5 * linkRate, puts: 0.5 * linkRate },
+      { calls: 1.5 * linkRate, puts: 1.5 * linkRate },
       0.7,
     );
   },
@@ -119,8 +119,8 @@ extendedScenario(
   once,
   async (sim) => {
     const world = await start(sim);
-    // The links of the table's leader also carry the copies of all puts.
-    await checkOverload(world, world.hosts, { calls: linkRate, puts: 2 }, 0.7);
+    // The links also carry the copies of the puts, so they have less room than this.
+    await checkOverload(world, world.hosts, { calls: linkRate, puts: 5 }, 0.7);
   },
 );
 
