@@ -60,6 +60,11 @@ const requestTypes: readonly number[] = [shardBatch, messageTypes["sessions.data
 const smallCallBytes = 8 * 1024;
 /** A link with longer round trips is distant or congested, and compresses those types too. In ms. */
 const slowRoundTripMs = 50;
+/**
+ * A link that has had a shorter round trip is on a local network, in ms. Its long ones come from a
+ * busy process, which compression would make busier.
+ */
+const localRoundTripMs = 2;
 /** Consecutive failures to shrink after which a message type is skipped. */
 const maxFailures = 4;
 /** A body above this size, one default slice, is charged to the input budget as expensive. */
@@ -180,6 +185,7 @@ export class LinkCompressor implements LinkCompression {
   isWan = false;
   /** The number of consecutive round trips that were too long for a datacenter's network. */
   #slowRoundTrips = 0;
+  #isLocal = false;
   #clock: CompressionLoad | undefined;
   #algorithm: string;
   #adaptiveLevel: AdaptiveLevel;
@@ -214,7 +220,9 @@ export class LinkCompressor implements LinkCompression {
 
   /** Notes the time that a ping has taken. */
   measured(roundTripMs: number): void {
-    this.#slowRoundTrips = roundTripMs > slowRoundTripMs ? this.#slowRoundTrips + 1 : 0;
+    this.#isLocal ||= roundTripMs < localRoundTripMs;
+    const isSlow = roundTripMs > slowRoundTripMs && !this.#isLocal;
+    this.#slowRoundTrips = isSlow ? this.#slowRoundTrips + 1 : 0;
   }
 
   /** Applies a renegotiated algorithm and level to outgoing bodies. */

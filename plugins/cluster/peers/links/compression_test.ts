@@ -263,7 +263,7 @@ Deno.test("level low also compresses the data of shards while round trips stay l
     compressor.measured(roundTripMs);
     return compressor.compress(text(50_000), messageTypes["shards.batch"]) !== undefined;
   };
-  assert.deepEqual([200, 200, 200, 200, 200, 1].map(isCompressedAfter), [
+  assert.deepEqual([200, 200, 200, 200, 200, 10].map(isCompressedAfter), [
     false,
     false,
     false,
@@ -271,6 +271,12 @@ Deno.test("level low also compresses the data of shards while round trips stay l
     true,
     false,
   ]);
+});
+
+Deno.test("long round trips on a local network turn no compression on", () => {
+  const compressor = new LinkCompressor("low");
+  for (const roundTripMs of [0.3, 200, 200, 200, 200, 200]) compressor.measured(roundTripMs);
+  assert.equal(compressor.compress(text(50_000), messageTypes["shards.batch"]), undefined);
 });
 
 Deno.test("small calls are compressed only between datacenters or at the highest level", () => {
