@@ -102,7 +102,9 @@ export function recordRow(key: string): string {
 /** Returns the session that a row is the record of, or undefined for any other row. */
 export function sessionOfRow(row: string): string | undefined {
   if (row === lastRow) return lastKey;
-  return row.startsWith('"') ? JSON.parse(row) : undefined;
+  if (!row.startsWith('"')) return undefined;
+  // Only a key with an escape needs parsing.
+  return row.includes("\\") ? JSON.parse(row) : row.slice(1, -1);
 }
 
 /** Returns the key of the row that holds the result of a call with an idempotency key. */

@@ -25,7 +25,7 @@ import type {
   PageQuery,
   RecordReads,
 } from "../requests/requests.ts";
-import { keyOfRecord, keyOrder, rowPrefix } from "../rows/row_keys.ts";
+import { keyOrder, rowPrefix } from "../rows/row_keys.ts";
 import {
   allRows,
   byOrder,
@@ -250,7 +250,7 @@ async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {
       ? record.timers.filter((it) => isLate(it, time))
       : record.timers;
     if (query.hasLateTimer && timers.length === 0) continue;
-    const key = keyOfRecord(row.key);
+    const key = sessionOfRow(row.key)!;
     const listedTimers = timers.map(listedTimerOf);
     const needsMigration = migrates && record.stateVersion < hostedVersion;
     const { stateVersion, state } = needsMigration ? await source.migrate(key, record) : record;

@@ -10,11 +10,6 @@ export function rowPrefix(key: string): string {
   return JSON.stringify(key).slice(0, -1);
 }
 
-/** Returns the session key of a record's row. Only a key with an escape needs parsing. */
-export function keyOfRecord(row: string): string {
-  return row.includes("\\") ? JSON.parse(row) : row.slice(1, -1);
-}
-
 /** Returns the string by which listings order a session's key. */
 export function keyOrder(key: string): string {
   return sortable(rowPrefix(key));
