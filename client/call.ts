@@ -15,7 +15,7 @@ export const defaultTimeoutMs = 30_000;
 const slowMs = 20_000;
 /** A timer with a delay beyond 32 bits fires immediately. */
 const longestTimeoutMs = 2e9;
-/** How long a session's call that may have run is repeated. Its key is kept for 10 minutes. */
+/** How long a session's call that may have run is repeated. An automatic key lasts 10 minutes. */
 const repeatKeyMs = 300_000;
 const firstPauseMs = 200;
 const longestPauseMs = 5000;

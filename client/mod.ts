@@ -236,7 +236,7 @@ function sessionCall(
   all: ClientOptions & CallOptions,
   own: CallOptions,
 ): Call {
-  // The prefix lets an anonymous client repeat the key from another address.
+  // By this form, a gateway knows that the key is unguessable, and is not needed for long.
   const idempotencyKey = own.idempotencyKey ?? `random-${randomKey()}`;
   const call = new Call(gateways, method, { ...all, idempotencyKey }, key);
   call.firstUser = new FirstUser();

@@ -164,12 +164,13 @@ export interface CallOptions {
    * A deduplication key of 1 to 256 bytes of UTF-8, for unary methods only. A repeated call (same
    * method, key and input) gets the first call's response without running again, even while that
    * call is in flight. For a service's method that is not `idempotent`, the key holds in the whole
-   * cluster for 24 hours. A failure that reports an outage, such as `unavailable` or `no_quorum`,
-   * is not remembered, so a repeat runs the handler again.
+   * cluster for 24 hours. A service's handler gets at least a minute, and goes on if its caller
+   * gives up.
    *
    * After a lost link the call is retried. Reusing a key with a different input fails with
-   * `invalid_argument`. If the response was not retained, or its server died while the handler ran,
-   * the call fails with `answer_gone`.
+   * `invalid_argument`. If a service's handler has ended without a result or a declared error, a
+   * repeat fails with `answer_gone`. It runs again only if its method is `idempotent`, or it has
+   * created its `CallError` with `mayHaveRun: false`.
    */
   readonly idempotencyKey?: string;
   /**
@@ -192,6 +193,8 @@ export interface NamedCallOptions extends CallOptions {
   readonly preferredVersion?: number;
   /** The headers of the HTTP request that makes this call. Only routing rules read them. */
   readonly headers?: RoutedCall["headers"];
+  /** Set by a gateway if its client has made up the `idempotencyKey`. A session forgets it sooner. */
+  readonly isKeyAutomatic?: boolean;
   /** Set by a gateway. While any server has `authorize`, the call goes only to those. */
   readonly authorization?: {
     /** Refuses the call if no server has `authorize`. */

@@ -24,6 +24,8 @@ export interface SessionCall {
   readonly chain: readonly string[];
   /** The caller's `idempotencyKey`, if any. */
   readonly idempotencyKey: string | undefined;
+  /** True if `@mycnet/client` has made up that key, and so repeats it only for minutes. */
+  readonly isKeyAutomatic?: boolean | undefined;
   /** The transaction that the call belongs to, if any. */
   readonly transaction: string | undefined;
   /** The lowest `version` of the type that may run the call. Absent: any. */
@@ -137,7 +139,7 @@ export const changesMethod = "mycnetChanges";
 /** The error with which a host has the caller look up the key's owner again and retry. */
 export function notOwner(message: string, mayHaveRun: boolean, reason?: ErrorReason): CallError {
   const details = { notOwner: true, ...reason && { reason } };
-  return new CallError("unavailable", message, { mayHaveRun, details });
+  return new CallError("unavailable", message, { ...mayHaveRun && { mayHaveRun }, details });
 }
 
 /** Returns true for the `details` of a {@linkcode notOwner} error. */
@@ -148,10 +150,7 @@ export function isNotOwner(details: unknown): boolean {
 /** The error with which a host has the caller send a call again once the previous one is over. */
 export function outOfTurn(): CallError {
   const details = { notOwner: true, outOfTurn: true };
-  return new CallError("unavailable", "the call is ahead of its turn", {
-    mayHaveRun: false,
-    details,
-  });
+  return new CallError("unavailable", "the call is ahead of its turn", { details });
 }
 
 /** What is known of a call or a timer's run. A session's handler gets this, and a log of its own. */
@@ -230,6 +229,8 @@ export function partitionProblem(name: unknown): string | undefined {
 export interface SessionAddress {
   readonly key: string;
   readonly transaction?: string | undefined;
+  /** See {@linkcode SessionCall.isKeyAutomatic}. */
+  readonly isKeyAutomatic?: boolean | undefined;
   /** Reads of a table that are made together with the same object share a request for each host. */
   readonly batch?: object | undefined;
   /** For a subscription that goes on after a reload: the position that it has reached. */

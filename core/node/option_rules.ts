@@ -169,6 +169,7 @@ export const namedCall: OptionRules<NamedCallOptions & StreamCallbacks> = {
     subscribed: option.function,
     shareable: option.function,
     recheckable: option.function,
+    isKeyAutomatic: option.boolean,
     authorization: object,
   }),
 };

@@ -49,7 +49,7 @@ Deno.test("undefined arrives as such, in an encoding that only clients who ask g
   const { echo, add, gaps } = client<typeof users>(it.url);
   const value = [undefined, null, new Map([[1, undefined]]), { $undefined: true }];
   assert.deepEqual(await echo(value), value);
-  assert.deepEqual(await echo(value, { idempotencyKey: "a" }), value);
+  assert.deepEqual(await echo(value, { idempotencyKey: crypto.randomUUID() }), value);
   assert.deepEqual(await Array.fromAsync(gaps()), [[undefined]]);
   assert.deepEqual([await add(null, [1]), await add(undefined, [1])], ["null 1", "undefined 1"]);
   const plain = async (method: string, body?: string) => {
@@ -100,11 +100,12 @@ Deno.test("a client fails over to the next gateway and stays there, also with a 
       return fetch(url, init);
     },
   });
-  assert.equal(await echo(1, { idempotencyKey: "a" }), 1);
+  const idempotencyKey = crypto.randomUUID();
+  assert.equal(await echo(1, { idempotencyKey }), 1);
   await it.remove(it.nodes[0]);
   assert.equal(await add("a", [1]), "a 1");
   assert.equal(await who(), "anonymous:127.0.0.1");
-  await echo(1, { idempotencyKey: "a", attempts: 1 }).catch(() => {});
+  await echo(1, { idempotencyKey, attempts: 1 }).catch(() => {});
   assert.deepEqual(asked, [0, 0, 1, 1, 1]);
 });
 

@@ -78,14 +78,17 @@ Deno.test("an idempotency key belongs to one user", async (t) => {
       await assert.rejects(add(south), otherClaims);
       assert.equal(await add(bob), 2);
     });
-    await t.step(`${clientOf.name}: only a random key follows a guest's address`, async () => {
-      const add = (host, idempotencyKey) =>
-        clientOf({ headers: { "x-forwarded-for": `192.0.2.${host}` } })
-          .add(undefined, { idempotencyKey });
-      const random = `random-${crypto.randomUUID()}`;
-      assert.equal(await add(1, random), await add(2, random));
-      assert.notEqual(await add(1, "random-1"), await add(2, "random-1"));
-    });
+    await t.step(
+      `${clientOf.name}: a guest's key is random, and holds at any address`,
+      async () => {
+        const add = (host, idempotencyKey) =>
+          clientOf({ headers: { "x-forwarded-for": `192.0.2.${host}` } })
+            .add(undefined, { idempotencyKey });
+        const random = `random-${crypto.randomUUID()}`;
+        assert.equal(await add(1, random), await add(2, random));
+        await assert.rejects(add(1, "random-1"), { code: "invalid_argument" });
+      },
+    );
   }
   await t.step("a server compares the claims too, for a gateway that has no answer", async () => {
     const add = (tenant) =>

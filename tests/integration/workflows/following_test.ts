@@ -37,7 +37,8 @@ Deno.test("a request whose answers are lost arrives once, and gets its reply or 
   const run = await order("r").start(null);
   assert.equal(await run.getStatus(), undefined);
   assert.equal(await run.request("add", 1) satisfies number, 1);
-  const again = () => run.request("add", 2, { idempotencyKey: "k" });
+  const idempotencyKey = crypto.randomUUID();
+  const again = () => run.request("add", 2, { idempotencyKey });
   assert.deepEqual([await again(), await again()], [3, 3]);
   await assert.rejects(run.request("add", -1), {
     code: "signal_refused",

@@ -94,3 +94,53 @@ for (const [sleepMs, outcome] of [[60_000, 10], [1_800_000, "unreachable"]] as c
     assert.equal(await node.session(account, "ada").pay(0), 10);
   });
 }
+
+scenario(
+  "a user's key for a session lasts a day, and an automatic one minutes",
+  once,
+  async (sim) => {
+    const { node, send } = await start(sim);
+    const inMemory = defineSession("cache", {
+      version: 1,
+      shards: 1,
+      durability: "memory",
+      state: z.int(),
+      methods,
+    });
+    node.host(inMemory, { create: () => 0, pay: (amount, context) => context.state += amount });
+    let automaticKey = "";
+    const fetch = (url: string, init: RequestInit): Promise<Response> => {
+      automaticKey ||= new Headers(init.headers).get("idempotency-key")!;
+      return send(url, init);
+    };
+    const accountOf = sessions<typeof account>("http://localhost/services/account", { fetch });
+    await accountOf("automatic").pay(1);
+    const ownKey = { idempotencyKey: `random-${crypto.randomUUID()}` };
+    const repeat = async () => [
+      await accountOf("automatic").pay(1, { idempotencyKey: automaticKey }),
+      await node.session(inMemory, "ada").pay(1, key),
+      await accountOf("own").pay(1, ownKey),
+      await node.session(account, "node").pay(1, key),
+    ];
+    assert.deepEqual(await repeat(), [1, 1, 1, 1]);
+    for (const [hours, expected] of [[23, [2, 2, 1, 1]], [1, [3, 3, 2, 2]]] as const) {
+      sim.clock("a").step(hours * 3_600_000);
+      await sim.run(12 * 60_000);
+      assert.deepEqual(await repeat(), expected);
+    }
+  },
+);
+
+scenario("an anonymous client's key must be unguessable", once, async (sim) => {
+  const { node } = await start(sim);
+  let payments = 0;
+  node.serve(bank, { pay: () => ++payments }, open);
+  const payFrom = (address: string, idempotencyKey: string) =>
+    asClient(node, { name: `anonymous:${address}` }).client(bank).pay(1, { idempotencyKey });
+  const refusal = { code: "invalid_argument", mayHaveRun: false, message: /random UUID/ };
+  for (const it of ["open-cart", "random-1"]) {
+    await assert.rejects(payFrom("192.0.2.1", it), refusal);
+  }
+  const cart = `cart/${crypto.randomUUID()}`;
+  assert.deepEqual([await payFrom("192.0.2.1", cart), await payFrom("192.0.2.2", cart)], [1, 1]);
+});

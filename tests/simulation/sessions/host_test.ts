@@ -72,7 +72,7 @@ scenario("a call chain that returns to its key fails at once", once, async (sim)
   assert.match(message, /list\/x -> list\/y -> list\/x/);
 });
 
-extendedScenario("an idempotency key works across callers for ten minutes", once, async (sim) => {
+extendedScenario("an idempotency key works across callers for a day", once, async (sim) => {
   const world = await SessionWorld.start(sim, "a");
   const options = { ...patient, idempotencyKey: "order-1" };
   const both = () => [world.session("k"), world.session("k", world.hosts[0])];
@@ -80,7 +80,8 @@ extendedScenario("an idempotency key works across callers for ten minutes", once
   await assert.rejects(world.session("k").push(8, options), { code: "invalid_argument" });
   await world.restartAll(9 * 60_000);
   assert.equal(await world.session("k").push(7, options), 1);
-  await sim.run(10 * 60_000 + 10_000); // A new owner trusts no earlier clock.
+  for (const name of ["a", world.caller.name]) sim.clock(name).step(24 * 3_600_000);
+  await sim.run(12 * 60_000); // An owner trusts no earlier clock.
   assert.equal(await world.session("k").push(7, options), 2);
 });
 
@@ -192,13 +193,13 @@ scenario("a full disk refuses changes and loses nothing", once, async (sim) => {
 });
 
 scenario(
-  "a jump of the clock does not shorten the life of an idempotency key",
+  "an idempotency key outlasts any jump of the clock by ten minutes",
   once,
   async (sim) => {
     const world = await SessionWorld.start(sim, "a");
     const push = () => world.session("k").push(1, { ...patient, idempotencyKey: "order-1" });
     await push();
-    world.hosts[0].clock.step(3_600_000);
+    world.hosts[0].clock.step(25 * 3_600_000);
     await sim.run(9 * 60_000);
     assert.equal(await push(), 1);
     await sim.run(3 * 60_000);

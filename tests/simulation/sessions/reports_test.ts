@@ -138,6 +138,7 @@ scenario("expired sessions leave no events, timers or idempotency keys", once, a
     }),
   );
   assert.ok(rows.size >= 150);
-  await sim.run(11 * 60_000);
+  for (const name of ["a", world.caller.name]) sim.clock(name).step(24 * 3_600_000);
+  await sim.run(12 * 60_000);
   assert.deepEqual([...rows].sort(), ["floor", "rule"], "only the shard's own rows are left");
 });

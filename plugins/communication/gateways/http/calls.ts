@@ -73,7 +73,7 @@ import type { StreamItems } from "./stream_item.ts";
 import { sessionKey, subscribeInput } from "./sessions.ts";
 import { type InFlightCall, InFlightCalls, type InFlightLimits } from "./in_flight.ts";
 import { isRequestId, ResentRequests } from "./resent_requests.ts";
-import { clientKey } from "./idempotency.ts";
+import { clientKey, isAutomaticKey } from "./idempotency.ts";
 import { callIdKey, shortDigest } from "../../../shared/calls/gateway_client.ts";
 
 type Limits = InFlightLimits & { readonly maxBodyBytes: number };
@@ -427,6 +427,7 @@ export class HttpCalls implements AsyncDisposable {
       if (upload !== undefined) all.upload = upload;
       if (isSession) all.key = sessionKey(request, service);
       if (key !== undefined) all.idempotencyKey = clientKey(caller.name, key);
+      if (key !== undefined && isAutomaticKey(key)) all.isKeyAutomatic = true;
       const sent = isSession && streaming ? subscribeInput(request, input) : input;
       describeCall(call, method);
       if (isLightStream(method, headers, input)) this.#inFlight.countAsStream(call);

@@ -151,7 +151,7 @@ export class CallsByName {
     options: NamedOptions,
     streaming: boolean,
   ): NamedCall {
-    const { upload, key, headers } = options;
+    const { upload, key, headers, isKeyAutomatic } = options;
     const { service, method, route, kind, uploads } = target;
     if (target.streaming !== streaming) {
       const hint = streaming ? "a single response; use call" : "a stream; use stream";
@@ -173,7 +173,7 @@ export class CallsByName {
       ? `${service} is a session type, so a call needs a key`
       : keyProblem(key);
     if (problem === undefined) {
-      return { target, args: { input, options, terms, session: { key: key! } } };
+      return { target, args: { input, options, terms, session: { key: key!, isKeyAutomatic } } };
     }
     throw failure("invalid_argument", `${route}: ${problem}`, service, method);
   }

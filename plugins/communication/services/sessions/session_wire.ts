@@ -57,6 +57,7 @@ type Extras = [
   version?: number | undefined,
   stateVersion?: number | undefined,
   tableCaller?: unknown,
+  isKeyAutomatic?: unknown,
 ];
 
 /** The most keys that one call reads. */
@@ -90,7 +91,7 @@ export function encodeBatchResults(results: readonly EncodedBatchResult[]): Uint
 /** The empty _chain_. A call's chain lists the sessions whose handlers led to it. */
 export const noChain: readonly string[] = Object.freeze([]);
 
-const noExtras: Extras = [noChain, null, null, undefined, undefined, undefined];
+const noExtras: Extras = [noChain, null, null, undefined, undefined, undefined, undefined];
 
 /** A session call as it arrived. */
 export interface DecodedSessionCall {
@@ -102,12 +103,10 @@ export interface DecodedSessionCall {
 export function encodeSessionCall(call: SessionCall, input: unknown): Uint8Array {
   const { key, client, sequence, acknowledged, chain, idempotencyKey, transaction, otherKeys } =
     call;
-  const versions = versionsOf(call);
-  const hasExtras = chain.length > 0 || versions.length > 0 ||
+  const end = endOfExtras(call);
+  const hasExtras = chain.length > 0 || end.length > 0 ||
     (idempotencyKey ?? transaction) !== undefined;
-  const extras = hasExtras
-    ? [chain, idempotencyKey ?? null, transaction ?? null, ...versions]
-    : null;
+  const extras = hasExtras ? [chain, idempotencyKey ?? null, transaction ?? null, ...end] : null;
   // Decoding strips a byte order mark from a long key, and notes that in `isKeyMarked`.
   const sentKey = call.isKeyMarked ? `\ufeff${key}` : key;
   const fields: unknown[] = [
@@ -130,7 +129,9 @@ export function encodeSessionCall(call: SessionCall, input: unknown): Uint8Array
 }
 
 /** Returns the end of `Extras`, without trailing defaults. */
-function versionsOf({ version = 1, stateVersion, tableCaller }: SessionCall): unknown[] {
+function endOfExtras(call: SessionCall): unknown[] {
+  const { version = 1, stateVersion, tableCaller, isKeyAutomatic } = call;
+  if (isKeyAutomatic) return [version, stateVersion, tableCaller, true];
   if (tableCaller !== undefined) return [version, stateVersion, tableCaller];
   if (stateVersion !== undefined) return [version, stateVersion];
   return version > 1 ? [version] : [];
@@ -184,6 +185,7 @@ export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefi
     3: version,
     4: stateVersion,
     5: tableCaller,
+    6: isKeyAutomatic,
   } = extras ?? noExtras;
   const call: SessionCall = {
     key: storedKeyOf(key),
@@ -201,6 +203,7 @@ export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefi
     if (parsed.issues !== undefined) return undefined;
     Object.assign(call, { tableCaller: parsed.value });
   }
+  if (isKeyAutomatic === true) Object.assign(call, { isKeyAutomatic });
   if (otherKeys !== undefined) Object.assign(call, { otherKeys });
   // The first call of a pipeline has the predecessor 0, which means none.
   if (after !== undefined) Object.assign(call, { after: after || undefined, isPipelined: true });

@@ -53,6 +53,7 @@ import type { Staging } from "../../shards/transactions/staging.ts";
 import type { ShardExpiry } from "../expiry/shard_expiry.ts";
 import {
   encodeKeyedResult,
+  endOfKeyedResult,
   type KeyedResult,
   keyedResultOf,
 } from "../../shards/rows/keyed_results.ts";
@@ -61,8 +62,10 @@ import { KeyLock } from "./key_lock.ts";
 import { GrowthCredit } from "./growth_credit.ts";
 import { decodeOutcome, encodeError, encodeResult } from "./stored_outcomes.ts";
 
-/** How long an idempotency key is remembered, in ms. */
+/** The short life of an idempotency key, in ms: of an automatic one, or one that is only in memory. */
 export const idempotencyMs: number = 10 * 60_000;
+/** How long a user's idempotency key lasts on disk, in ms. A job may be retried hours later. */
+const userKeyMs = 24 * 3600_000;
 /** Pipelined calls do not run ahead while this many bytes are uncommitted, to prevent overload. */
 const maxAheadBytes = 1024 * 1024;
 /** A running backup saves a state of this size before its handler runs. See `#saveForBackup`. */
@@ -380,7 +383,7 @@ export class Calls {
       // The result is stored anyway: a repeat with this key might find another state, and change
       // it.
       if (isKeyed && !invocation.method.readOnly) {
-        rows.push(keyedRow(invocation, context, bytesOfResult(outcome.result), time));
+        rows.push(keyedRow(this.#type, invocation, context, bytesOfResult(outcome.result), time));
       }
       if (rows.length > 0) this.#appendIfPossible({ time, rows });
       return rows;
@@ -392,7 +395,7 @@ export class Calls {
     const stateOf = namesRow ? recordRow(invocation.key) : undefined;
     const receipt = context && receiptOf(context, result!, time, stateOf);
     const onCommit = this.#notifierOf(invocation.key, invocation.effects);
-    if (isKeyed) rows.push(keyedRow(invocation, context, receipt!.result, time));
+    if (isKeyed) rows.push(keyedRow(this.#type, invocation, context, receipt!.result, time));
     const kind = context === undefined ? "timer" : "call";
     const cause = this.#term.keepsHistory ? causeOfHandler(kind, invocation) : undefined;
     this.#term.append({ time, rows, receipt, onCommit }, cause);
@@ -503,21 +506,24 @@ function needsReceipt(method: SessionMethod, { sessionCall }: SessionCallContext
 
 /** Returns the write that stores the result of a call with an idempotency key. */
 function keyedRow(
+  { definition }: SessionType,
   { key, method, input }: Invocation,
   { sessionCall, sentInput, metadata, ambient: { depth } }: SessionCallContext,
   result: Uint8Array,
   time: number,
 ): Row {
-  const due = time + idempotencyMs;
-  const value = encodeKeyedResult({
+  const isShort = sessionCall.isKeyAutomatic || definition.session.durability === "memory";
+  const keyed: KeyedResult = {
     fingerprint: fingerprintOf(method, input),
     result,
-    expires: due,
+    expires: time + idempotencyMs,
+    keptUntil: isShort ? undefined : time + userKeyMs,
     sentFingerprint: sentInput && fingerprintOf(method, sentInput),
     claimsDigest: claimsDigest(metadata, depth),
     nestedClientDigest: nestedClientDigest(metadata, depth),
-  });
-  return { key: idempotencyRow(key, sessionCall.idempotencyKey!), value, due };
+  };
+  const row = idempotencyRow(key, sessionCall.idempotencyKey!);
+  return { key: row, value: encodeKeyedResult(keyed), due: endOfKeyedResult(keyed) };
 }
 
 /** @throws unless a stored result is for the gateway client that now repeats its key. */

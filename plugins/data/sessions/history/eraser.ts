@@ -8,7 +8,11 @@
 import { decodeViews } from "@mycnet/protocols/codec";
 import { recordRow, type Row } from "@mycnet/protocols/sessions";
 import { CallError } from "../../../../core/mod.ts";
-import { encodeKeyedResult, keyedResultOf } from "../../shards/rows/keyed_results.ts";
+import {
+  encodeKeyedResult,
+  endOfKeyedResult,
+  keyedResultOf,
+} from "../../shards/rows/keyed_results.ts";
 import { deletionOf, type RowRange } from "../../shards/rows/row_order.ts";
 import { type StepLimits, takeStep } from "../../shards/term/scan.ts";
 import { idempotencyMs } from "../calls/calls.ts";
@@ -114,14 +118,13 @@ export class Eraser {
       const latest = term.peek(row.key);
       if (latest === undefined) continue;
       const keyed = keyedResultOf(decodeViews(latest));
-      const due = keyed.expires;
       const writes: Row[] = [];
-      // A result expires `idempotencyMs` after its call.
-      const isFromBeforeErasure = due < erasedAt + idempotencyMs;
+      // The short life of a result ends `idempotencyMs` after its call.
+      const isFromBeforeErasure = keyed.expires < erasedAt + idempotencyMs;
       if (isFromBeforeErasure) {
         const gone = new CallError("answer_gone", "this call has run, and its result was erased");
         const value = encodeKeyedResult({ ...keyed, result: encodeError(type.name, gone)! });
-        writes.push({ key: row.key, value, due });
+        writes.push({ key: row.key, value, due: endOfKeyedResult(keyed) });
       }
       yield { writes, readBytes: latest.length, cursor: { erasure: erasure.key, result: row.key } };
     }

@@ -58,7 +58,11 @@ import {
   mustPark,
   timerBackoff,
 } from "../handlers/timer_rules.ts";
-import { encodeKeyedResult, keyedResultOf } from "../../shards/rows/keyed_results.ts";
+import {
+  encodeKeyedResult,
+  endOfKeyedResult,
+  keyedResultOf,
+} from "../../shards/rows/keyed_results.ts";
 import { lossesOf, withLosses } from "../../shards/rows/stored_timers.ts";
 import type { Counters } from "../../shards/term/shard_type.ts";
 import type { Term } from "../../shards/term/term.ts";
@@ -269,12 +273,12 @@ export class Scheduler implements TermPart {
     const stored = term.read(key);
     if (stored === undefined) return;
     const keyed = keyedResultOf(decode(stored));
-    if (keyed.expires > time) return;
-    // `expires` may come from another clock: an earlier primary's, or this one's before a jump. So
-    // the result stays until this clock has run steadily for a whole retention period.
+    if (endOfKeyedResult(keyed) > time) return;
+    // Its end may come from another clock: an earlier primary's, or this one's before a jump. So
+    // the result stays until this clock has run steadily for the short life of a key.
     const due = time + Math.ceil(this.#clock.sinceMs + idempotencyMs - this.#host.now());
     const row = due > time
-      ? { key, value: encodeKeyedResult({ ...keyed, expires: due }), due }
+      ? { key, value: encodeKeyedResult({ ...keyed, keptUntil: due }), due }
       : { key, value: undefined, due: 0 };
     term.append({ time, rows: [row] });
   }

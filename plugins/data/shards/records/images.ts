@@ -30,7 +30,7 @@ import {
 } from "@mycnet/protocols/sessions";
 import { allocate } from "../../../../core/mod.ts";
 import type { ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
-import type { KeyedResultTuple } from "../rows/keyed_results.ts";
+import { endOfKeyedResult, keyedResultOf } from "../rows/keyed_results.ts";
 import type { LiveRow, RowRange } from "../rows/row_order.ts";
 import { isParked, withLosses } from "../rows/stored_timers.ts";
 import type { ShardType } from "../term/shard_type.ts";
@@ -135,8 +135,7 @@ function withoutCrashCount(timer: StoredTimer): StoredTimer {
 /** Returns the result in an idempotency key's row. */
 export function resultOf({ key: row, value }: LiveRow): ResultImage {
   const [key, idempotencyKey] = keysInRow(row);
-  const [_fingerprint, _result, expires] = decode(value) as KeyedResultTuple;
-  return [key, idempotencyKey, expires, value];
+  return [key, idempotencyKey, endOfKeyedResult(keyedResultOf(decode(value))), value];
 }
 
 /** Reverses {@linkcode resultOf}. */

@@ -7,8 +7,13 @@ export interface KeyedResult {
   readonly fingerprint: Uint8Array;
   /** The encoded outcome of the call. */
   readonly result: Uint8Array;
-  /** The wall-clock time at which it expires, or 0 for never. */
+  /** The wall-clock time at which its short life ends, or 0 for never. */
   readonly expires: number;
+  /**
+   * The later time until which it is kept, as for a user's key. `expires` cannot hold that: the erasure of a
+   * history derives the time of the call from it, also in release 10.
+   */
+  readonly keptUntil?: number | undefined;
   /** The fingerprint of the input as it was sent. Older rows lack it. */
   readonly sentFingerprint?: Uint8Array | undefined;
   /** The digest of the call's claims, which a repeat must have too. */
@@ -24,14 +29,17 @@ export type KeyedResultTuple = [
   expires: number,
   sentFingerprint?: Uint8Array | null,
   claimsDigest?: string | undefined,
-  nestedClientDigest?: string,
+  nestedClientDigest?: string | undefined,
+  keptUntil?: number,
 ];
 
 /** Returns the value of an idempotency key's row. */
 export function encodeKeyedResult(keyed: KeyedResult): Uint8Array {
-  const { sentFingerprint = null, claimsDigest, nestedClientDigest } = keyed;
+  const { sentFingerprint = null, claimsDigest, nestedClientDigest, keptUntil } = keyed;
   const tuple: KeyedResultTuple = [keyed.fingerprint, keyed.result, keyed.expires];
-  if (claimsDigest !== undefined) {
+  if (keptUntil !== undefined) {
+    tuple.push(sentFingerprint, claimsDigest, nestedClientDigest, keptUntil);
+  } else if (claimsDigest !== undefined) {
     tuple.push(sentFingerprint, claimsDigest);
   } else if (nestedClientDigest !== undefined) {
     tuple.push(sentFingerprint, undefined, nestedClientDigest);
@@ -43,8 +51,21 @@ export function encodeKeyedResult(keyed: KeyedResult): Uint8Array {
 
 /** Returns the result that the decoded value of an idempotency key's row holds. */
 export function keyedResultOf(decoded: unknown): KeyedResult {
-  const [fingerprint, result, expires, sent, claimsDigest, nestedClientDigest] =
+  const [fingerprint, result, expires, sent, claimsDigest, nestedClientDigest, keptUntil] =
     decoded as KeyedResultTuple;
   const sentFingerprint = sent ?? undefined;
-  return { fingerprint, result, expires, sentFingerprint, claimsDigest, nestedClientDigest };
+  return {
+    fingerprint,
+    result,
+    expires,
+    keptUntil,
+    sentFingerprint,
+    claimsDigest,
+    nestedClientDigest,
+  };
+}
+
+/** Returns the time at which the row of a result is due to be deleted, or 0 for never. */
+export function endOfKeyedResult({ expires, keptUntil }: KeyedResult): number {
+  return Math.max(expires, keptUntil ?? 0);
 }
