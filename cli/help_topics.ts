@@ -23,6 +23,7 @@ export const commandGroups: Readonly<Record<string, readonly string[]>> = {
     "store",
     "cron",
     "transactions",
+    "free-keys",
     "topics",
     "outbox",
     "route",

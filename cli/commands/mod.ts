@@ -26,6 +26,7 @@ export const builtInCommands: Commands = {
   "services": () => import("./monitoring/status.ts").then((it) => it.services),
   "route": () => import("./services/route.ts").then((it) => it.route),
   "call": () => import("./services/call.ts").then((it) => it.call),
+  "free-keys": () => import("./services/free_keys.ts").then((it) => it.freeKeys),
   "cp": () => import("./cp/cp.ts").then((it) => it.cp),
   "event": () => import("./cluster/gossip.ts").then((it) => it.event),
   "query": () => import("./cluster/gossip.ts").then((it) => it.query),

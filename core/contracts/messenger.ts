@@ -124,9 +124,10 @@ export interface RequestOptions extends SendOptions {
    * A deduplication key of 1 to 256 bytes of UTF-8. A repeated request (same caller, name, key and
    * bytes) gets the first reply without running the handler again, so it is safe to retry after
    * `link_lost`. This holds until the receiver restarts, within the limits of `plugins.messenger`.
-   * Reusing a key with different bytes fails with `invalid_argument`. If the reply was not
-   * retained, the request fails with `answer_gone`. A failure that reports an outage, such as
-   * `unavailable` or `no_quorum`, is not remembered, so a repeat runs the handler again.
+   * Reusing a key with different bytes fails with `invalid_argument`. If the handler has
+   * failed or its reply was not retained, a repeat fails with `answer_gone`. Only a `CallError` that
+   * the handler creates with `mayHaveRun: false` frees the key. The handler gets at least a minute,
+   * and goes on if its caller gives up.
    */
   readonly idempotencyKey?: string;
 }

@@ -100,8 +100,8 @@ export const errorCodes = {
   unhandled: "The other node has no handler for this; check its version.",
   /** An input or option is invalid. The message names the field. */
   invalid_argument: "",
-  /** A repeated request has run before, and its result is gone. */
-  answer_gone: "The request ran, but its result was not kept. Query the outcome.",
+  /** A repeated request has run before, and has failed or its result is gone. */
+  answer_gone: "The request ran, but has left no result. Query the outcome.",
   /** A value exceeds a size limit. */
   too_large: "Send a smaller payload, or stream it.",
   /** Data is damaged. */

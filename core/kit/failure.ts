@@ -21,8 +21,9 @@ export const unknownServiceRemedy: string =
 /** The optional details of a {@linkcode CallError}. */
 export interface CallFailure extends ErrorOptions {
   /**
-   * Whether a handler may have run. Default false. A service's handler that throws `overloaded`
-   * with an explicit false declares that it has done nothing, and the call goes to another server.
+   * Whether a handler may have run. Default false. With an explicit false, the handler of a service
+   * declares that it has done nothing: its idempotency key is free again, and a call that fails with
+   * `unavailable` or `overloaded` is retried.
    */
   readonly mayHaveRun?: boolean;
   /** The number of nodes tried. Default 0. */
@@ -82,18 +83,21 @@ export class CallError extends MycnetError {
     this.errorName = failure.errorName;
     this.data = failure.data;
     const isOwn = failure.service === undefined && failure.method === undefined;
-    if (code === "overloaded" && failure.mayHaveRun === false && isOwn) {
+    if (failure.mayHaveRun === false && isOwn) {
       Object.defineProperty(this, refusalKey, { value: true });
     }
   }
 }
 
-/** Marks a handler's refusal. The default of `mayHaveRun` is no promise that nothing was done. */
+/**
+ * Marks a handler's refusal. The default of `mayHaveRun` is no promise that nothing was done, so the
+ * runtime's own errors use the default: they may escape from a handler that has done something.
+ */
 const refusalKey = Symbol.for("mycnet.refusal");
 
-/** True for an `overloaded` error that was created with `mayHaveRun: false`, and not by a call. */
+/** True for an error that was created with `mayHaveRun: false`, and not by a call. */
 export function isOwnRefusal(error: unknown): boolean {
-  return codeOf(error) === "overloaded" && Object.hasOwn(error as object, refusalKey);
+  return codeOf(error) !== undefined && Object.hasOwn(error as object, refusalKey);
 }
 
 /** The union of a service's declared errors, discriminated by `errorName`. */

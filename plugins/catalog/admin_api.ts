@@ -25,6 +25,7 @@ import type { indexRoutes } from "../data/sessions/indexes/routes.ts";
 import type { reshardRoutes } from "../data/sessions/reshard/routes.ts";
 import type { migrationRoutes } from "../data/sessions/schema/routes.ts";
 import type { storeRoutes } from "../data/stores/routes/routes.ts";
+import type { claimRoutes } from "../data/transactions/failed_claims.ts";
 import type { transactionRoutes } from "../data/transactions/operations.ts";
 import type { workflowRoutes } from "../data/workflows/admin/routes.ts";
 import type { vmRoutes } from "../memory/machines/vm/routes.ts";
@@ -88,6 +89,7 @@ type PluginRoute =
     | typeof storeRoutes
     | typeof topicRoutes
     | typeof transactionRoutes
+    | typeof claimRoutes
     | typeof upgradeRoutes
     | typeof vmRoutes
     | typeof workflowRoutes

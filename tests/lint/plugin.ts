@@ -8,7 +8,8 @@
  * the real thing. `pure-protocols`: what the types of protocols/pure.json do
  * not catch. `thrown-values`: what somebody threw may be anything, and is put into
  * words in one place. `one-reader`: files, standard input, environment variables and request
- * bodies are decoded in one place. `no-as-any`, `no-skipped-tests`: what their names say.
+ * bodies are decoded in one place. `no-own-refusal`: only a user's error frees an idempotency key.
+ * `no-as-any`, `no-skipped-tests`: what their names say.
  */
 import { isTest } from "./tree.ts";
 
@@ -296,6 +297,31 @@ const oneReader: Deno.lint.Rule = {
   },
 };
 
+const noOwnRefusal: Deno.lint.Rule = {
+  create(context) {
+    const path = pathOf(context.filename);
+    if (isTest(path) || !/^(core|plugins)\//.test(path)) return {};
+    const message =
+      "an explicit `mayHaveRun: false` says that the handler from which this error escapes has " +
+      "done nothing: leave it out, since false is the default, or name the `service`";
+    return {
+      "NewExpression[callee.name=CallError]"(
+        { arguments: [, , options] }: Deno.lint.NewExpression,
+      ) {
+        if (options?.type !== "ObjectExpression") return;
+        const fields = new Map<string, Deno.lint.Node>();
+        for (const it of options.properties) {
+          if (it.type === "Property" && "name" in it.key) fields.set(it.key.name, it.value);
+        }
+        const stated = fields.get("mayHaveRun");
+        if (stated === undefined || fields.has("service")) return;
+        const isTrue = stated.type === "Literal" && stated.value === true;
+        if (!isTrue) context.report({ node: stated, message });
+      },
+    };
+  },
+};
+
 const noAsAny: Deno.lint.Rule = {
   create(context) {
     return {
@@ -407,6 +433,7 @@ const house: Deno.lint.Plugin = {
     "pure-protocols": pureProtocols,
     "thrown-values": thrownValues,
     "one-reader": oneReader,
+    "no-own-refusal": noOwnRefusal,
     "no-as-any": noAsAny,
     "no-skipped-tests": noSkippedTests,
     "short-functions": shortFunctions,

@@ -385,6 +385,17 @@ Deno.test("what was thrown is put into words by nobody on their own", () => {
   for (const text of other) sees(lint("core/node/a.ts", text));
 });
 
+Deno.test("an error of the runtime that would free a key is seen", () => {
+  const error = (options: string) => `new CallError("unavailable", "down", ${options})`;
+  for (const options of ["{ mayHaveRun: false }", "{ mayHaveRun }"]) {
+    sees(lint("plugins/a/x.ts", error(options)), /^house\/no-own-refusal/);
+    sees(lint("examples/a.ts", error(options)));
+  }
+  for (const options of ["{}", "{ mayHaveRun: true }", "{ mayHaveRun: false, service }"]) {
+    sees(lint("plugins/a/x.ts", error(options)));
+  }
+});
+
 Deno.test("a cast to any and a test left out are seen", () => {
   sees(lint("core/node/a.ts", "const x = y as any"), /no-as-any/);
   sees(lint("core/node/a.ts", "const x = y as unknown"));

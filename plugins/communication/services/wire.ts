@@ -15,9 +15,12 @@ import {
   type CallFailure,
   copyOf,
   encodingErrorCode,
+  type ErrorCode,
+  errorCodes,
   type Failure,
   type GatewayTerms,
   maxBodyBytes,
+  partsOf,
   textOf,
 } from "../../../core/mod.ts";
 import { recheckLimits } from "../../shared/calls/recheck.ts";
@@ -181,7 +184,16 @@ export const responseQueueFull: Failure = Object.freeze({
 /** The error that a caller sees. */
 export function callErrorOf(failure: Failure, where: CallFailure): CallError {
   const { code, message, mayHaveRun, details, errorName, data, remedy } = failure;
-  return new CallError(code, message, { ...where, mayHaveRun, details, errorName, data, remedy });
+  const told = { mayHaveRun, details, errorName, data, remedy };
+  return new CallError(code, message, { ...where, ...firstFailureOf(failure), ...told });
+}
+
+/** Returns the `cause` of a repeat's `answer_gone`: the failure of the first call with its key. */
+function firstFailureOf(failure: Failure): ErrorOptions {
+  if (failure.code !== "answer_gone") return {};
+  const { code, message } = partsOf(partsOf(failure.details, "cause").cause, "code", "message");
+  if (typeof code !== "string" || !Object.hasOwn(errorCodes, code)) return {};
+  return { cause: new CallError(code as ErrorCode, textOf(message), { mayHaveRun: true }) };
 }
 
 /** Encodes the input of a call. @throws {CallError} `invalid_argument` or `too_large`. */

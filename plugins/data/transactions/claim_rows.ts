@@ -11,6 +11,7 @@ import {
   defineSession,
   type Policy,
   type SessionCallOptions,
+  type SessionCollection,
   type Sessions,
 } from "../../../core/mod.ts";
 import type { ClusterClock } from "../../shared/node/cluster_clock.ts";
@@ -40,7 +41,7 @@ export interface StoredOutcome {
 }
 
 /** The row of a key. Its handler is running, or was cut off, until it has an outcome. */
-interface ClaimRow extends Claimant {
+export interface ClaimRow extends Claimant {
   readonly claimedAt: number;
   readonly outcome?: StoredOutcome | undefined;
 }
@@ -102,6 +103,13 @@ export function claimClient(sessions: Sessions, key: string): ClaimClient {
   return sessions.session(claimType, key);
 }
 
+/** Returns the rows of all keys. */
+export function allClaims(
+  sessions: Sessions,
+): SessionCollection<ClaimRow | null> {
+  return sessions.all(claimType);
+}
+
 /** The dependencies of {@linkcode hostClaims}. */
 export interface ClaimHost {
   readonly policy: Policy;
@@ -110,11 +118,15 @@ export interface ClaimHost {
   readonly hasEnded: (process: NodeRef) => boolean | undefined;
 }
 
+/** True if the process that has taken a key will store no outcome. */
+export function hasServerEnded(claim: ClaimRow, { clock, hasEnded }: ClaimHost): boolean {
+  const server = { id: claim.node, generation: claim.generation };
+  return hasEnded(server) ?? clock.agreedTime() - claim.claimedAt >= unseenMs;
+}
+
 /** Hosts the rows until disposed. */
-export function hostClaims(
-  sessions: Sessions,
-  { policy, clock, hasEnded }: ClaimHost,
-): AsyncDisposable {
+export function hostClaims(sessions: Sessions, claimHost: ClaimHost): AsyncDisposable {
+  const { policy, clock } = claimHost;
   const demandServer = ({ caller, key }: CallContext & { readonly key: string }): void =>
     policy.demand(caller, "serve", key.split("/")[0]);
   return sessions.host(claimType, {
@@ -125,8 +137,7 @@ export function hostClaims(
       const isFree = context.state === null || context.state.claimedAt + lifeMs <= now;
       if (isFree) context.state = { ...claimant, claimedAt: now };
       const claim = context.state!;
-      const server = { id: claim.node, generation: claim.generation };
-      return { ...claim, hasServerEnded: hasEnded(server) ?? now - claim.claimedAt >= unseenMs };
+      return { ...claim, hasServerEnded: hasServerEnded(claim, claimHost) };
     },
     isClaimed(_, context) {
       demandServer(context);

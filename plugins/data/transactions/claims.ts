@@ -5,6 +5,7 @@ import {
   backOff,
   type Coordination,
   decodeFailure,
+  encodeFailure,
   errorFields,
   type Host,
   orAborted,
@@ -186,10 +187,11 @@ export class ClusterClaims implements KeyClaims {
     }
     if (row.outcome?.body !== undefined) {
       const { ok, body } = row.outcome;
-      if (!ok && decodeFailure(body).code === "internal") {
-        this.#logBlockedKey("has failed unexpectedly", subject, row, key);
-      }
-      return { ok, body };
+      const failure = ok ? undefined : decodeFailure(body);
+      if (failure === undefined || failure.code === "application") return { ok, body };
+      const remedy = freeingRemedy(subject, key);
+      this.#logBlockedKey("has failed", subject, row, key);
+      return { ok, body: encodeFailure({ ...failure, remedy }) };
     }
     if (row.outcome !== undefined) {
       const message = `${used}, whose answer had more than ${maxResultBytes} bytes`;
@@ -198,17 +200,19 @@ export class ClusterClaims implements KeyClaims {
     if (!row.hasServerEnded) return undefined;
     this.#logBlockedKey("was cut off", subject, row, key);
     const message = `${used} on "${row.node}", which was lost before the handler returned`;
-    return { code: "answer_gone", message, mayHaveRun: true, remedy: freeingRemedy(key) };
+    return { code: "answer_gone", message, mayHaveRun: true, remedy: freeingRemedy(subject, key) };
   }
 
   /** Tells the operator how to free a key, which its caller may never learn. */
   #logBlockedKey(what: string, method: string, row: FoundClaim, key: string): void {
     const line = `A call with an idempotency key ${what}, so its repeats fail.`;
-    this.#log.say("warn", line, { method, server: row.node, remedy: freeingRemedy(key) }, key);
+    const remedy = freeingRemedy(method, key);
+    this.#log.say("warn", line, { method, server: row.node, remedy }, key);
   }
 }
 
-function freeingRemedy(key: string): string {
+function freeingRemedy(method: string, key: string): string {
   return "Check what the handler has done. To let it run again, run " +
-    `\`mycnet sessions delete ${claimTypeName} ${key} --yes\`.`;
+    `\`mycnet sessions delete ${claimTypeName} ${key} --yes\`, or for all failed calls ` +
+    `\`mycnet free-keys ${method} --yes\`.`;
 }

@@ -6,9 +6,14 @@ import { backOff, type Coordination, type Host, type TableWrite } from "../../..
 
 const retries = { initial: 500, cap: 10_000, least: 0.5 };
 
+/** True if any node has called {@linkcode enableType}. @throws the coordination engine's errors. */
+export async function isTypeEnabled(engine: Coordination, marker: TableWrite): Promise<boolean> {
+  return (await engine.read(marker.table)).entries.length > 0;
+}
+
 /** Has the full nodes host a marker's type. @throws the coordination engine's errors. */
 export async function enableType(engine: Coordination, marker: TableWrite): Promise<void> {
-  if ((await engine.read(marker.table)).entries.length > 0) return;
+  if (await isTypeEnabled(engine, marker)) return;
   await engine.commit({ then: [{ ...marker, value: new Uint8Array() }] });
 }
 

@@ -47,6 +47,7 @@ import { ClusterClaims } from "./claims.ts";
 import { type ClaimHost, hostClaims } from "./claim_rows.ts";
 import type { CommitSetup } from "./commit.ts";
 import { Coordinator } from "./coordinator.ts";
+import { type ClaimRouteDependencies, claimRoutes } from "./failed_claims.ts";
 import { hostKeys } from "./key_rows.ts";
 import { enableType, whenEnabled } from "./markers.ts";
 import { listPending, resolvePending, transactionRoutes } from "./operations.ts";
@@ -124,6 +125,7 @@ const plugin: Plugin<Transactions> = definePlugin({
       },
     };
     contribute(adminRoutes, transactionRoutes(provided));
+    contribute(adminRoutes, claimRoutes(claimRouteDependencies(scope)));
     contribute(reloadGuards, { uses: [coordination, sessions, outboxReceivers] });
     contribute(healthSources, () => healthOf(recovery));
     contribute(metricsSources, {
@@ -157,6 +159,16 @@ function claimHost({ host, needs }: TransactionsScope): ClaimHost {
     return needs.peers.link(id) === undefined ? undefined : false;
   };
   return { policy: needs.policy, clock: new ClusterClock(host, needs.clocks), hasEnded };
+}
+
+function claimRouteDependencies(scope: TransactionsScope): ClaimRouteDependencies {
+  const { host, needs } = scope;
+  return {
+    host,
+    claimHost: claimHost(scope),
+    sessions: () => first(needs.hosts, "sessions"),
+    engine: () => first(needs.engines, "raft"),
+  };
 }
 
 function newClaims({ host, needs, signal }: TransactionsScope, noteUse: () => void): ClusterClaims {

@@ -17,6 +17,7 @@ export const pluginsByPath: Readonly<Record<string, string>> = {
   "/api/v1/network/partition": "partition",
   "/api/v1/network/rolling-restart": "mycnet.rolling-restart",
   "/api/v1/network/upkeep": "upkeep",
+  "/api/v1/idempotency-keys": "transactions",
   "/api/v1/queues": "mycnet.queues",
   "/api/v1/routing": "services",
   "/api/v1/sessions": "sessions",

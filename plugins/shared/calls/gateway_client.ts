@@ -48,7 +48,7 @@ export function checkSameClient(
   if (!first || !repeating || first === repeating) return;
   const message = `this idempotencyKey was already used for ${subject} by another client`;
   const remedy = "Put the user's name into the key.";
-  throw new CallError("conflict", message, { mayHaveRun: false, remedy });
+  throw new CallError("conflict", message, { remedy });
 }
 
 function clientName(metadata: Metadata): string | undefined {

@@ -2,7 +2,7 @@
  * Deduplicates requests by idempotency key in one node's memory. key_claims.ts does it for the cluster.
  *
  * The first request with a key runs its handler, and its response is cached. The handler continues
- * if the link is lost, so a caller that retries gets the result. A repeated request never reaches
+ * if its caller is gone, so a caller that retries gets the result. A repeated request never reaches
  * the handler.
  *
  * A key is scoped to the calling node (its id from the handshake) and to the subject, so two
@@ -15,10 +15,10 @@ import { encode } from "@mycnet/protocols/codec";
 import {
   copyOf,
   decodeFailure,
+  encodeFailure,
   type ErrorCode,
   type Failure,
   fairShare,
-  hasTrait,
 } from "../../../core/mod.ts";
 
 /** The default bounds. */
@@ -36,29 +36,33 @@ export interface Refusal {
   readonly remedy?: string;
 }
 
-/** The codes of passing conditions that lack the trait `transient`. */
-const passingCodes: readonly ErrorCode[] = [
-  "rate_limited",
-  "transaction_aborted",
-  "state_lost",
-  "no_connections_available",
-  "no_connections_remaining",
-];
+/**
+ * The least time that the handler of a key gets, in ms. Its caller may give up sooner, but a repeat
+ * will come for the answer, and a handler that is cut off would leave none.
+ */
+export const keyedHandlerMs = 60_000;
 
 /**
- * True for a failure that is about the moment rather than the request. Each repeat keeps a cached
- * failure alive, so a cached outage would last for as long as its caller retries.
+ * Returns what the repeats of a request get, or undefined if its key is free again. A handler that
+ * has failed may have had its effect, so it runs again only if that is known to be harmless.
+ * @param body the answer, which is copied.
  */
-function freesKey(failure: Failure): boolean {
-  if (!failure.mayHaveRun || failure.code === "deadline_exceeded") return true;
-  // A handler that got no answer from another system may have had its effect there.
-  if (hasTrait(failure, "silent")) return false;
-  return hasTrait(failure, "transient", "interrupted", ...passingCodes);
-}
-
-/** Returns a copy of an answer for its repeats, or undefined if it frees the key. */
-export function lastingOutcome(ok: boolean, body: Uint8Array): Outcome | undefined {
-  return ok || !freesKey(decodeFailure(body)) ? { ok, body: copyOf(body) } : undefined;
+export function lastingOutcome(
+  ok: boolean,
+  body: Uint8Array,
+  isIdempotent = false,
+): Outcome | undefined {
+  if (ok) return { ok, body: copyOf(body) };
+  const { code, message, mayHaveRun } = decodeFailure(body);
+  if (code === "application") return { ok, body: copyOf(body) };
+  if (!mayHaveRun || isIdempotent) return undefined;
+  const gone: Failure = {
+    code: "answer_gone",
+    message: `the first request with this idempotency key has failed with ${code}: ${message}`,
+    mayHaveRun: true,
+    details: { cause: { code, message } },
+  };
+  return { ok, body: encodeFailure(gone) };
 }
 
 /** Returns the digest of what a repeat must share with the first request. */
@@ -209,7 +213,7 @@ export class KeyedRequest {
     return this.#claim.kind === "first";
   }
 
-  /** Caches a copy of the first request's response or failure. A transient failure frees the key. */
+  /** Settles the key with the first request's response or failure. See {@linkcode lastingOutcome}. */
   record(ok: boolean, body: Uint8Array): void {
     if (this.isFirst) this.settle(lastingOutcome(ok, body));
   }
@@ -313,8 +317,7 @@ type Claim =
  * immediately or when it arrives. An entry has these transitions:
  * - absent to running, by `claim`.
  * - running to done, by `keep`.
- * - running to absent, by `drop`. This is for outcomes that say nothing about the request, such as
- *   refusal, cancellation or overload, where a retry may succeed.
+ * - running to absent, by `drop`. This is for a request that may run again.
  * - done to gone, when its result is evicted or too large. The entry still records that the request
  *   ran, so that it is not run again.
  * - done or gone to absent, by age or by count. A repeat is then a new request.

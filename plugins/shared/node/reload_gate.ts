@@ -252,5 +252,5 @@ export function isInRestart(): boolean {
 /** Returns the error for work that was not started, because its plugin is gone. */
 export function pluginRestarting(work: string): CallError {
   const message = `this node did not start ${work}, because a plugin that it needs is restarting`;
-  return new CallError("unavailable", message, { mayHaveRun: false });
+  return new CallError("unavailable", message);
 }

@@ -9,7 +9,6 @@ import { CallError } from "../../../core/mod.ts";
 export function standaloneRefusal(missing: string, method: string): CallError {
   const message = `this node runs standalone and has ${missing}, so the work would be lost`;
   return new CallError("unavailable", message, {
-    mayHaveRun: false,
     remedy: "It found no configuration and no keys. To use a cluster, start the program in the " +
       `project's folder, or call connect(). To run the work in this process, call ${method} first.`,
   });

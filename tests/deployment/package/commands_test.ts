@@ -73,6 +73,7 @@ const runs = {
   "spores": ["spores"],
   "memory": ["memory"],
   "transactions": ["transactions"],
+  "free-keys": ["free-keys bank/pay"],
   "certs": ["certs", "certs request --node a"],
   "gateway-token": ["gateway-token create till --print-only"],
   "state-key": [{ line: "state-key rewrite-ca none.key", refusal: /does not exist/ }],

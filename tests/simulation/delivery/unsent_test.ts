@@ -1,9 +1,10 @@
 // Idempotency keys of handlers that fail because of work of their own.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineService, MycnetError, type Node } from "../../../mod.ts";
+import { CallError, defineService, MycnetError, type Node } from "../../../mod.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
+import { sleep } from "../queues/fixture.ts";
 
 const once = { seeds: 1, runs: 1, stopNodes: false } as const;
 const empty = new Uint8Array();
@@ -55,9 +56,37 @@ async function countRuns(sim: Simulation, work: typeof unsent, isStopped: boolea
   return runs;
 }
 
-scenario("a retry runs a handler again whose own work was never sent", once, async (sim) => {
-  const expected = Object.fromEntries(Object.keys(unsent).map((name) => [name, 4]));
+scenario("a handler whose own work was never sent keeps its key", once, async (sim) => {
+  const expected = Object.fromEntries(Object.keys(unsent).map((name) => [name, 2]));
   assert.deepEqual(await countRuns(sim, unsent, true), expected);
+});
+
+scenario("a handler that says that it has done nothing runs again", once, async (sim) => {
+  const request = (node: Node) =>
+    unsent.request(node).catch(({ mayHaveRun }) => {
+      throw new CallError("unreachable", "no price", { mayHaveRun });
+    });
+  assert.deepEqual(await countRuns(sim, { request }, true), { request: 4 });
+});
+
+scenario("the handler of a keyed request outlasts its caller's timeout", once, async (sim) => {
+  const start = simulatedNode({ plugins: { static: { seeds: ["a:7000"] } } });
+  const { value: a } = await sim.node("a", start);
+  const { value: till } = await sim.node("till", start);
+  let runs = 0;
+  a.handle("custom.buy", async ([seconds], { signal }) => {
+    runs++;
+    await sleep(seconds * 1000, signal);
+    return Uint8Array.of(seconds);
+  });
+  await sim.run(3000);
+  const buy = (seconds: number) =>
+    till.request("a", "custom.buy", Uint8Array.of(seconds), { idempotencyKey: `${seconds}` });
+  for (const seconds of [50, 70]) await assert.rejects(buy(seconds), { code: "deadline_exceeded" });
+  await sim.run(70_000);
+  assert.deepEqual(await buy(50), Uint8Array.of(50));
+  await assert.rejects(buy(70), { code: "answer_gone", message: /failed with deadline_exceeded/ });
+  assert.equal(runs, 2);
 });
 
 scenario("a handler whose own request has arrived keeps its key", once, async (sim) => {

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import {
   CallError,
+  defineQueue,
   defineService,
   defineSession,
   defineTable,
@@ -35,6 +36,7 @@ async function start(sim: Simulation, plugins = {}) {
         if (what === "declined") throw serviceError(bank, "declined", null);
         if (what === "bug") throw new Error("a bug");
         if (what === "outage") throw new CallError("no_quorum", "down", { mayHaveRun: true });
+        if (what === "refusal") throw new CallError("conflict", "busy", { mayHaveRun: false });
         return what === "large" ? "x".repeat(300_000) : receipt;
       },
       payFor: (key) => node.client(bank).pay("nested", keyed(key)),
@@ -60,7 +62,7 @@ scenario("a key holds from any node, at any server, and after a deploy", once, a
   assert.equal(runs.length, 1);
 });
 
-scenario("a repeat waits for the first call, and gets its lasting failure", once, async (sim) => {
+scenario("a repeat waits for the first call, and learns how it has ended", once, async (sim) => {
   const { first, second, runs } = await start(sim);
   const both = [
     first.pay("slow", keyed("a", { node: "s1" })),
@@ -69,11 +71,14 @@ scenario("a repeat waits for the first call, and gets its lasting failure", once
   assert.deepEqual(await Promise.all(both), ["slow 1", "slow 1"]);
   for (const caller of [first, second]) {
     await assert.rejects(caller.pay("declined", keyed("b")), { errorName: "declined" });
-    await assert.rejects(caller.pay("outage", keyed("c")), { code: "no_quorum" });
+    await assert.rejects(caller.pay("refusal", keyed("r")), { code: "conflict" });
   }
+  await assert.rejects(first.pay("outage", keyed("c")), { code: "no_quorum" });
+  const gone = await second.pay("outage", keyed("c")).catch((it) => it);
+  assert.deepEqual([gone.code, gone.cause.code], ["answer_gone", "no_quorum"]);
   await first.pay("large", keyed("d"));
   await assert.rejects(second.pay("large", keyed("d")), { code: "answer_gone", mayHaveRun: true });
-  assert.deepEqual(runs, ["slow", "declined", "outage", "outage", "large"]);
+  assert.deepEqual(runs, ["slow", "declined", "refusal", "refusal", "outage", "large"]);
 });
 
 scenario("a gateway does not advise repeating a call whose answer is gone", once, async (sim) => {
@@ -183,6 +188,63 @@ scenario("an operator frees the keys of a method at once", once, async (sim) => 
   assert.equal((await all.deleteMany({ prefix: "bank/pay/" })).changed, 1);
   assert.equal(await first.pay("tea", keyed("a")), "tea 2");
 });
+
+scenario("an operator frees only the keys of a method's failed calls", once, async (sim) => {
+  const token = "a-token-for-this-test";
+  const { cluster, first, runs, servers } = await start(sim, { admin: { listen: false, token } });
+  const free = async (method: string, dryRun = false) => {
+    const response = await cluster.node.fetchAdmin(
+      new Request("http://127.0.0.1/api/v1/idempotency-keys/free", {
+        method: "POST",
+        headers: { authorization: `Bearer ${token}`, "content-type": "application/json" },
+        body: JSON.stringify({ method, dryRun }),
+      }),
+    );
+    return await response.json();
+  };
+  assert.deepEqual(await free("bank/pay"), { freed: 0 });
+  const pay = (what: string, key = what, node = "s2") =>
+    first.pay(what, keyed(key, { node })).catch(() => {});
+  const ended = ["tea", "declined", "large", "bug", "outage"];
+  for (const what of ended) await pay(what);
+  const cutOff = pay("slow", "cut off", "s1");
+  await sim.until(() => runs.includes("slow"), 60_000);
+  servers[0].crash();
+  await servers[0].start();
+  await cutOff;
+  const running = pay("slow", "running");
+  await sim.run(500);
+
+  assert.deepEqual(await free("bank/payFor"), { freed: 0 });
+  assert.deepEqual(await free("bank/pay", true), { freed: 3 });
+  assert.deepEqual(await free("bank/pay"), { freed: 3 });
+  await running;
+  runs.length = 0;
+  for (const what of ended) await pay(what);
+  for (const key of ["cut off", "running"]) await pay("slow", key);
+  assert.deepEqual(runs, ["bug", "outage", "slow"]);
+});
+
+scenario(
+  "a job fails while its call's answer is gone, and has no second effect",
+  once,
+  async (sim) => {
+    const { cluster, runs } = await start(sim);
+    const payments = defineQueue("payments", { version: 1, input: z.string(), output: z.string() });
+    const { node } = cluster;
+    node.work(payments, (what, { id }) => node.client(bank).pay(what, { idempotencyKey: id }));
+    const result = async (what: string) => {
+      const { id } = await node.queue(payments).add(what);
+      return await node.queue(payments).result(id, { timeout: "1h" });
+    };
+    assert.equal(await result("slow"), "slow 1");
+    await assert.rejects(result("outage"), {
+      code: "job_failed",
+      message: /failed with no_quorum/,
+    });
+    assert.deepEqual(runs, ["slow", "outage"]);
+  },
+);
 
 scenario("a key holds for a call that has changed nothing", once, async (sim) => {
   const { node } = await Cluster.start(sim, "a");

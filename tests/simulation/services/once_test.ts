@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import {
+  CallError,
   defineQueue,
   defineService,
   defineSession,
@@ -16,6 +17,7 @@ import { Cluster, sleep } from "../queues/fixture.ts";
 
 const add = { input: z.string(), output: z.int() };
 const bank = defineService("bank", { version: 1, methods: { add } });
+const mailer = defineService("mailer", { version: 1, methods: { add } });
 const account = defineSession("account", {
   version: 1,
   shards: 2,
@@ -94,22 +96,32 @@ function hostData(node: Node): void {
 
 let seed = 0;
 scenario(
-  "keyed work has its effect once, through crashes, partitions and deploys",
+  "keyed work has its effect once, through slow handlers, outages, crashes and deploys",
   { seeds: 10, runs: 1, maxVirtualMs: 3_600_000, stopNodes: false },
   async (sim) => {
     const random = new Random(++seed);
     const effects = new Map<string, number>();
     const { kinds, note } = kindsOf(effects);
+    const failed = new Set<string>();
+    const noteFailure = (key: string) => (error: unknown) => {
+      failed.add(key);
+      throw error;
+    };
     const serve = (node: Node) =>
       node.serve(bank, {
-        async add(key) {
+        async add(key, { signal }) {
+          if (random.chance(0.1)) throw new CallError("no_quorum", "later", { mayHaveRun: false });
           note(key);
-          await sleep(random.below(1500));
+          // The slow ones outlast their callers, and some of them a drain.
+          await sleep(random.chance(0.3) ? 8000 + random.below(30_000) : random.below(1500), signal)
+            .catch(noteFailure(key));
+          await node.client(mailer).add(key).catch(noteFailure(key));
           return effects.get(key)!;
         },
       }, open);
     const cluster = await Cluster.start(sim, "abc", hostData);
     const servers = [await cluster.add("s1", serve), await cluster.add("s2", serve)];
+    const mailServer = await cluster.add("m", (node) => node.serve(mailer, { add: () => 1 }));
     const callers = [await cluster.add("c1"), await cluster.add("c2"), await cluster.add("c3")];
     await sim.run(10_000);
 
@@ -136,7 +148,7 @@ scenario(
         await sim.run(random.below(600));
       }
     };
-    const names = [...cluster.hosts, ...servers, ...callers].map((it) => it.name);
+    const names = [...cluster.hosts, ...servers, mailServer, ...callers].map((it) => it.name);
     const faults = {
       async crash(victim) {
         victim.crash();
@@ -156,7 +168,9 @@ scenario(
         await sim.run(5000);
       }
     }
-    await sim.run(30_000);
+    await Promise.all([mailServer.stop(), load(25)]);
+    await mailServer.start();
+    await sim.run(45_000);
     for (const work of submitted) submit(work);
     await Promise.all(pending);
     await sim.run(5000);
@@ -165,9 +179,12 @@ scenario(
       const count = await kinds[kind][1](cluster.node, key);
       assert.ok(count <= 1, `${key} had ${count} effects`);
       if (answered.has(key)) assert.equal(count, 1, key);
-      // Only the death of its server keeps a key from being answered in the end.
+      // Only a failure of its handler or its server keeps a key from being answered in the end.
       else assert.match(kind, /service/i);
     }
-    assert.ok(answered.size > submitted.length * 0.9, `${answered.size} of ${submitted.length}`);
+    assert.ok(failed.size > 0, "no handler has failed");
+    assert.deepEqual(failed.intersection(answered), new Set());
+    const others = submitted.length - failed.size;
+    assert.ok(answered.size > others * 0.9, `${answered.size} of ${others}`);
   },
 );

@@ -102,7 +102,8 @@ export class RoutingWorld {
       const it = await start(host, context);
       const work = async (now: Behaviour) => {
         now.calls++;
-        if (now.fails) throw new CallError(now.fails, "on purpose", { mayHaveRun: false });
+        const mayHaveRun = now.fails !== "overloaded";
+        if (now.fails) throw new CallError(now.fails, "on purpose", { mayHaveRun });
         workMs += now.cpuMs;
         idleAt = host.now() + queuedMs() + now.cpuMs;
         await new Promise<void>((resolve) => host.after(queuedMs() + now.waitMs, resolve));

@@ -227,7 +227,7 @@ export class InFlightCall implements IntrusiveSetMember {
     if (!this.signal.aborted) return error;
     const { code, message } = this.signal.reason as MycnetError;
     const mayHaveRun = (error as Partial<CallError> | undefined)?.mayHaveRun === true;
-    return new CallError(code, message, { mayHaveRun });
+    return new CallError(code, message, { ...mayHaveRun && { mayHaveRun } });
   }
 
   /**

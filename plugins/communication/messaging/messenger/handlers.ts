@@ -46,7 +46,7 @@ import { HeldMessages } from "./held_messages.ts";
 import { HandlerQuota } from "./handler_quota.ts";
 import { holdRequest } from "./held_request.ts";
 import { guaranteedInvocation, Invocation, type InvocationSetup, stopping } from "./invocation.ts";
-import { runKeyed } from "./keyed_request.ts";
+import { runKeyed, withKeyedDeadline } from "./keyed_request.ts";
 import { isRuntimeMessage } from "../../../shared/network/runtime_traffic.ts";
 import {
   isInRestart,
@@ -476,15 +476,14 @@ export class Handlers implements Disposable {
     places: number,
   ): IncomingHandlers | undefined {
     const { peer } = exchange.link;
-    const invocation = new Invocation(this.#setup, peer, name, fields, exchange);
-    invocation.places = places;
     const { idempotencyKey: key } = fields;
+    const request = key === undefined ? undefined : this.#keyed.enter(peer.id, name, key, body);
+    const ownFields = request?.isFirst ? withKeyedDeadline(fields) : fields;
+    const invocation = new Invocation(this.#setup, peer, name, ownFields, exchange);
+    invocation.places = places;
     let handlers: IncomingHandlers = invocation;
-    if (key === undefined) invocation.run(handler, ownedBytes(body));
-    else {
-      const request = this.#keyed.enter(peer.id, name, key, body);
-      handlers = runKeyed(request, invocation, handler, ownedBytes(body));
-    }
+    if (request === undefined) invocation.run(handler, ownedBytes(body));
+    else handlers = runKeyed(request, invocation, handler, ownedBytes(body));
     if (invocation.over) return undefined;
     this.#keep(invocation);
     return handlers;

@@ -1,4 +1,5 @@
 /** Handles a request with an idempotency key: runs its handler once, and replays the response. */
+import type { MessageFields } from "@mycnet/protocols/frame";
 import {
   asPromise,
   decodeFailure,
@@ -6,12 +7,18 @@ import {
   type ExchangeLoss,
   failureOf,
   type IncomingHandlers,
+  isOwnRefusal,
   MycnetError,
   type NamedHandler,
 } from "../../../../core/mod.ts";
-import type { KeyedRequest, Replay } from "../../../shared/calls/keyed.ts";
-import { wasNeverSent } from "../../../shared/calls/unsent.ts";
+import { keyedHandlerMs, type KeyedRequest, type Replay } from "../../../shared/calls/keyed.ts";
 import { type Invocation, nothing } from "./invocation.ts";
+
+/** Returns the fields of the first request with a key, whose handler may outlast its caller. */
+export function withKeyedDeadline(fields: MessageFields): MessageFields {
+  if (fields.deadlineMs === undefined) return fields;
+  return { ...fields, deadlineMs: Math.max(fields.deadlineMs, keyedHandlerMs) };
+}
 
 /** Runs a request that has a key. Returns the handlers for its link. */
 export function runKeyed(
@@ -27,7 +34,7 @@ export function runKeyed(
     }, body);
     return invocation;
   }
-  // A lost link does not end the first request, so the loss is reported after its handler.
+  // The first request outlives its caller, so the loss is reported after its handler.
   let isRunning = true;
   let loss: ExchangeLoss | undefined;
   const ended = () => {
@@ -39,7 +46,7 @@ export function runKeyed(
     ended();
   };
   const failed = (error: unknown) => {
-    if (wasNeverSent(error)) request.release();
+    if (isOwnRefusal(error)) request.release();
     else request.record(false, encodeFailure(failureOf(error, "the handler failed")));
     ended();
   };
@@ -61,7 +68,7 @@ export function runKeyed(
     end: () => {},
     writable: () => {},
     closed: (reason) => {
-      if (reason.code === "link_lost" && isRunning) loss = reason;
+      if (isRunning) loss = reason;
       else invocation.closed(reason);
     },
   };

@@ -52,18 +52,23 @@ function declaredFailure(
 export function undeclaredFailure(call: IncomingCall, error: unknown): Failure {
   const inChain = call.sessionCall !== undefined || call.sessions !== undefined;
   const line = "Service handler failed.";
-  if (NeverRunError.is(error) && !call.hasMadeCalls) {
+  if (NeverRunError.is(error) && !call.hasMadeCalls && !call.method.isKeyed) {
     return { code: "unavailable", message: "the service is restarting", mayHaveRun: false };
   }
   // These checks come before the handler, but middleware may have called others by then.
   const isRefusal = (QuorumRefusal.is(error) || CannotFenceError.is(error)) && !call.hasMadeCalls;
-  const failure = meantForCaller(error, call.started && !isRefusal, inChain);
+  const mayHaveRun = call.started && !isRefusal;
+  const failure = meantForCaller(error, mayHaveRun, inChain);
   if (failure === undefined) return internalFailure(call, line, errorFields(error));
   // A session has no other server, and the runtime's handlers pass errors on.
   const mayMove = !call.method.isSession && !isRuntimeService(call.method.service.name);
-  if (mayMove && isOwnRefusal(error)) return { ...failure, mayHaveRun: false, full: "handler" };
+  if (mayMove && isOwnRefusal(error)) {
+    const isFull = failure.code === "overloaded";
+    return { ...failure, mayHaveRun: false, ...isFull && { full: "handler" } };
+  }
   if (hidesCause(failure)) call.log.warn(line, { caller: call.caller.id, ...errorFields(error) });
-  return failure;
+  // A nested call that has not run says nothing about what its handler did before it.
+  return mayMove ? { ...failure, mayHaveRun } : failure;
 }
 
 /**

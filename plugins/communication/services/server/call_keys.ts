@@ -141,7 +141,7 @@ function claimedKey(claims: KeyClaims, inMemory: CallKey, request: ClaimRequest)
         return await (await inMemory.isUsed() ? inMemory.isUsed() : claims.isClaimed(request));
       } catch (error) {
         const { code, message } = failed(error);
-        throw new CallError(code, message, { mayHaveRun: false });
+        throw new CallError(code, message);
       }
     },
   };

@@ -76,7 +76,7 @@ const needsNewerServer = {
  *   `invalid_argument` is this server's own fault.
  * - The errors in `publicMessages` keep their code. `internal` would tell the caller to retry, and
  *   open the circuit breaker of a healthy server.
- * - Work that the handler could not send is an outage, so a retry with the same key runs again.
+ * - Work that the handler could not send is an outage, and no fault of the handler.
  * - A read that needs newer code keeps its reason, so that the caller tries another server.
  * - A bad paging cursor is the caller's error. Handlers pass cursors on, and no schema can check one.
  */

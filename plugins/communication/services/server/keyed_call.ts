@@ -3,8 +3,8 @@
  *
  * It is admitted, authorized and passed through middleware like any other call. Just before its
  * handler, it takes the key (call_keys.ts). The first call then runs, and its answer is stored before
- * it is sent. It continues if its link is lost. If its caller gives up, its signal aborts, but an
- * answer is still stored.
+ * it is sent. Once it has the key, it outlives its caller: only its own deadline, or the end of its
+ * server, aborts it.
  *
  * A repeat waits for the first call in place of the handler, and counts against the concurrency limit
  * meanwhile. Whatever its middleware returns, the first call's answer is sent.
@@ -18,7 +18,7 @@ import {
   type Schema,
 } from "../../../../core/mod.ts";
 import type { HeldKey, WaitingCall } from "../../../shared/calls/key_claims.ts";
-import { lastingOutcome, type Replay } from "../../../shared/calls/keyed.ts";
+import { keyedHandlerMs, lastingOutcome, type Replay } from "../../../shared/calls/keyed.ts";
 import type { ServerExchange } from "./incoming_call.ts";
 import type { ServedMethod } from "./served_method.ts";
 import { decodeBody, responseQueueFull } from "../wire.ts";
@@ -29,6 +29,11 @@ export interface CallKey {
   take(call: WaitingCall): Promise<HeldKey | Replay>;
   /** True if an earlier call has the key. @throws if that cannot be found out. */
   isUsed(): Promise<boolean>;
+}
+
+/** The served call behind a {@linkcode KeyedExchange}. */
+interface ExtensibleCall extends IncomingHandlers {
+  extendDeadline(leastMs: number): void;
 }
 
 /** Stands between a served call and its exchange, and between the call and its handler. */
@@ -42,6 +47,8 @@ export class KeyedExchange<M extends ServedMethod> implements ServerExchange {
   #denied: { readonly refusal: unknown } | undefined;
   /** Undefined once the caller can no longer be answered on it. */
   #exchange: ServerExchange | undefined;
+  /** Set as soon as the call is admitted, and so before it has the key. */
+  #call: ExtensibleCall | undefined;
   /** Middleware may call the handler more than once. */
   #taking: Promise<void> | undefined;
   /** Set from the taking of the key until it is settled. */
@@ -62,6 +69,7 @@ export class KeyedExchange<M extends ServedMethod> implements ServerExchange {
         },
       },
       lasting: true,
+      isKeyed: true,
       allowRepeat: (refusal) => {
         this.#denied = { refusal };
         return key.isUsed();
@@ -89,16 +97,16 @@ export class KeyedExchange<M extends ServedMethod> implements ServerExchange {
     this.#exchange = undefined;
   }
 
-  /** Returns the handlers for the link. A lost link ends only a call that has not taken its key. */
-  handlers(call: IncomingHandlers): IncomingHandlers {
+  /** Returns the handlers for the link. The caller can end only a call that has not taken its key. */
+  handlers(call: ExtensibleCall): IncomingHandlers {
+    this.#call = call;
     return {
       item: () => {},
       end: () => {},
       writable: () => {},
       closed: (reason) => {
         this.#exchange = undefined;
-        const goesOn = reason.code === "link_lost" && this.#held !== undefined;
-        if (!goesOn && !this.#isEnded) call.closed(reason);
+        if (this.#held === undefined && !this.#isEnded) call.closed(reason);
       },
     };
   }
@@ -113,7 +121,11 @@ export class KeyedExchange<M extends ServedMethod> implements ServerExchange {
     const taken = await this.#key.take(context);
     if (!("settle" in taken)) return void (this.#replay = taken);
     const mayRun = this.#denied === undefined && !context.signal.aborted && !this.#isEnded;
-    if (mayRun) return void (this.#held = taken);
+    if (mayRun) {
+      this.#held = taken;
+      this.#call!.extendDeadline(keyedHandlerMs);
+      return;
+    }
     await taken.settle(undefined);
     if (this.#denied !== undefined) throw this.#denied.refusal;
     const message = "the call ended before its handler had started";
@@ -128,9 +140,9 @@ export class KeyedExchange<M extends ServedMethod> implements ServerExchange {
       else this.#send(replay.ok, replay.body);
       return;
     }
-    const outcome = lastingOutcome(ok, body);
+    const outcome = lastingOutcome(ok, body, this.method.definition.idempotent);
     // The body is valid only until this method returns.
-    const own = outcome?.body ?? copyOf(body);
+    const own = ok ? outcome!.body : copyOf(body);
     const settling = this.#held?.settle(outcome);
     this.#held = undefined;
     if (settling === undefined) this.#send(ok, own, fields);

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
+import { NeverRunError, notOwner } from "../../../../core/mod.ts";
 import { FakeNetwork } from "../../../../tests/doubles/services.ts";
 import { CallError, defineService, serviceError } from "../../../../service.ts";
 
@@ -7,6 +8,7 @@ const bank = defineService("bank", {
   version: 1,
   methods: {
     pay: { input: z.string(), output: z.string() },
+    quote: { input: z.string(), output: z.string(), idempotent: true },
     tail: { input: z.string(), stream: z.string() },
   },
   errors: { refused: z.object({ why: z.string() }) },
@@ -21,13 +23,11 @@ function pair(
   const [a, b] = [network.add("a"), network.add("b", settings)];
   const link = network.link("a", "b");
   const ran: string[] = [];
-  b.layer.serve(bank, {
-    pay: (input, { signal }) => {
-      ran.push(input);
-      return pay(input, signal);
-    },
-    tail: () => [],
-  });
+  const counted = (input: string, { signal }: { signal: AbortSignal }) => {
+    ran.push(input);
+    return pay(input, signal);
+  };
+  b.layer.serve(bank, { pay: counted, quote: counted, tail: () => [] });
   return { network, a, b, link, ran, client: a.layer.client(bank) };
 }
 
@@ -84,7 +84,11 @@ Deno.test("a repeat goes to the node that ran the first, though others serve it 
   const { network, a, client, ran } = pair(() => `receipt ${ran.length}`);
   await using _ = network;
   for (const id of ["c", "d"]) {
-    const serving = { pay: (it: string) => `${id} ${ran.push(it)}`, tail: () => [] };
+    const serving = {
+      pay: (it: string) => `${id} ${ran.push(it)}`,
+      quote: () => "",
+      tail: () => [],
+    };
     network.add(id).layer.serve(bank, serving);
     network.link("a", id);
   }
@@ -125,7 +129,7 @@ Deno.test("what a handler answers after its caller gave up is there for a repeat
   );
   await network.clock.advance(1100);
   await late;
-  assert.equal(aborted, true);
+  assert.equal(aborted, false);
   answered.resolve("once");
   await network.settle();
   assert.equal(await client.pay("10", { idempotencyKey: "k" }), "once");
@@ -190,7 +194,7 @@ Deno.test("another node is not asked: it would not know the key", async () => {
   await network.settle();
   const call = client.pay("10", { idempotencyKey: "k", timeout: "1s" });
   await network.settle();
-  other.layer.serve(bank, { pay: () => `${++elsewhere}`, tail: () => [] });
+  other.layer.serve(bank, { pay: () => `${++elsewhere}`, quote: () => "", tail: () => [] });
   network.link("a", "c");
   await network.settle();
   const failed = assert.rejects(call, (error: CallError) => {
@@ -215,7 +219,7 @@ Deno.test("a node that has started anew is not asked again, since it knows no mo
   const crashed = network.crash("b");
   let again = 0;
   const anew = network.add("b");
-  anew.layer.serve(bank, { pay: () => `${++again}`, tail: () => [] });
+  anew.layer.serve(bank, { pay: () => `${++again}`, quote: () => "", tail: () => [] });
   network.link("a", "b");
   await network.settle();
   await failed;
@@ -223,61 +227,78 @@ Deno.test("a node that has started anew is not asked again, since it knows no mo
   assert.deepEqual([ran.length, again], [1, 0]);
 });
 
-Deno.test("errors that the request earned repeat; those of the moment do not", async () => {
-  let moment: CallError | undefined;
+Deno.test("a repeat gets the first call's declared error", async () => {
   const { network, client, ran } = pair(() => {
-    if (moment !== undefined) throw moment;
     throw serviceError(bank, "refused", { why: "no funds" });
   });
   await using _ = network;
   await network.settle();
-  const refused = (error: CallError) => {
-    assert.deepEqual([error.code, error.data], ["application", { why: "no funds" }]);
-    return true;
-  };
-  const idempotencyKey = "k";
-  await assert.rejects(client.pay("10", { idempotencyKey }), refused);
-  await assert.rejects(client.pay("10", { idempotencyKey }), refused);
+  const refused = { code: "application", data: { why: "no funds" } };
+  await assert.rejects(client.pay("10", { idempotencyKey: "k" }), refused);
+  await assert.rejects(client.pay("10", { idempotencyKey: "k" }), refused);
   assert.equal(ran.length, 1);
-  moment = new CallError("overloaded", "not now");
-  await assert.rejects(client.pay("10", { idempotencyKey: "m" }), code("overloaded"));
-  moment = undefined;
-  await assert.rejects(client.pay("10", { idempotencyKey: "m" }), refused);
-  assert.equal(ran.length, 3);
 });
 
-Deno.test("a handler that got no answer from another system does not run again", async () => {
-  for (const silence of ["timeout", "unreachable", "undelivered"] as const) {
-    const { network, client, ran } = pair(() => {
-      throw new CallError(silence, "the bank has not confirmed");
+Deno.test("after any other failure a repeat gets answer_gone, with that failure as its cause", async () => {
+  const errors = [
+    ...["timeout", "overloaded", "no_quorum", "deadline_exceeded", "not_found"]
+      .map((it) => new CallError(it, "not now")),
+    // What nested calls throw that have not run.
+    new CallError("unavailable", "no server", { mayHaveRun: false, service: "mail", method: "to" }),
+    notOwner("the shard moves", false),
+    new NeverRunError("the region restarts"),
+    new Error("a bug"),
+  ];
+  for (const error of errors) {
+    const { network, client, ran } = pair(() => Promise.reject(error));
+    await using _ = network;
+    await network.settle();
+    const pay = () => client.pay("10", { idempotencyKey: "k" }).catch((it) => it);
+    const [first, repeat] = [await pay(), await pay()];
+    assert.deepEqual([first.mayHaveRun, ran.length], [true, 1], error.message);
+    assert.deepEqual([repeat.code, repeat.mayHaveRun], ["answer_gone", true]);
+    assert.equal(repeat.cause.code, first.code);
+    assert.ok(first.message.endsWith(repeat.cause.message));
+  }
+});
+
+Deno.test("a handler gets its caller's time or a minute, also if the caller cancels", async () => {
+  for (const [timeout, expectedMs] of [[1000, 60_000], [90_000, 90_000]]) {
+    let handlersSignal: AbortSignal;
+    const { network, client, ran } = pair((_, signal) => {
+      handlersSignal = signal;
+      return new Promise((_, reject) => signal.onabort = () => reject(signal.reason));
     });
     await using _ = network;
     await network.settle();
-    await assert.rejects(client.pay("10", { idempotencyKey: "k" }), code(silence));
-    await assert.rejects(client.pay("10", { idempotencyKey: "k" }), code(silence));
+    const stop = new AbortController();
+    const first = client.pay("10", { idempotencyKey: "k", timeout, signal: stop.signal });
+    await network.settle();
+    stop.abort();
+    await assert.rejects(first, code("aborted"));
+    await network.clock.advance(expectedMs - 500);
+    assert.equal(handlersSignal!.aborted, false);
+    await network.clock.advance(1000);
+    assert.equal(handlersSignal!.aborted, true);
+    const repeat = client.pay("10", { idempotencyKey: "k" });
+    await assert.rejects(repeat, code("answer_gone", /deadline_exceeded/));
     assert.equal(ran.length, 1);
   }
 });
 
-Deno.test("a call that its caller gave up is forgotten, and those who joined it are told", async () => {
-  const { network, client, ran } = pair((_, signal) =>
-    new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)))
-  );
+Deno.test("a repeat that waits for a call which frees its key is told to retry", async () => {
+  const answer = Promise.withResolvers<string>();
+  const { network, client, ran } = pair(() => ran.length === 1 ? answer.promise : "paid");
   await using _ = network;
   await network.settle();
-  const stop = new AbortController();
-  const idempotencyKey = "k";
-  const first = client.pay("10", { idempotencyKey, signal: stop.signal });
+  const pay = () => client.pay("10", { idempotencyKey: "k" });
+  const first = assert.rejects(pay(), code("no_quorum"));
   await network.settle();
-  const joined = client.pay("10", { idempotencyKey });
+  const waiting = assert.rejects(pay(), code("unavailable", /was abandoned; retry/));
   await network.settle();
-  const told = assert.rejects(joined, code("unavailable", /was abandoned; retry/));
-  stop.abort();
-  await assert.rejects(first, code("aborted"));
-  await told;
-  client.pay("10", { idempotencyKey }).catch(() => {});
-  await network.settle();
-  assert.equal(ran.length, 2);
+  answer.reject(new CallError("no_quorum", "not now", { mayHaveRun: false }));
+  await Promise.all([first, waiting]);
+  assert.equal(await pay(), "paid");
 });
 
 Deno.test("another input, items, and keys that are none are refused by name", async () => {
@@ -361,23 +382,34 @@ Deno.test("a call to oneself is remembered as well", async () => {
   await using _ = network;
   const a = network.add("a");
   let ran = 0;
-  a.layer.serve(bank, { pay: () => `${++ran}`, tail: () => [] });
+  a.layer.serve(bank, { pay: () => `${++ran}`, quote: () => "", tail: () => [] });
   const client = a.layer.client(bank);
   assert.equal(await client.pay("", { idempotencyKey: "k" }), "1");
   assert.equal(await client.pay("", { idempotencyKey: "k" }), "1");
 });
 
-Deno.test("a repeat after an outage runs the handler again", async () => {
-  for (
-    const outage of ["no_quorum", "state_lost", "rate_limited", "transaction_aborted"] as const
-  ) {
+Deno.test("a handler that says that it has done nothing runs again", async () => {
+  for (const outage of ["no_quorum", "state_lost", "rate_limited", "not_found"] as const) {
     const { network, client, ran } = pair(() => {
-      if (ran.length === 1) throw new CallError(outage, "not now");
+      if (ran.length === 1) throw new CallError(outage, "not now", { mayHaveRun: false });
       return "paid";
     });
     await using _ = network;
     await network.settle();
-    await assert.rejects(client.pay("10", { idempotencyKey: "k" }), code(outage));
-    assert.equal(await client.pay("10", { idempotencyKey: "k" }), "paid");
+    const pay = () => client.pay("10", { idempotencyKey: "k" });
+    await assert.rejects(pay(), { code: outage, mayHaveRun: false });
+    assert.equal(await pay(), "paid");
   }
+});
+
+Deno.test("an idempotent method runs again after a failure, and not after a success", async () => {
+  const { network, client, ran } = pair(() => {
+    if (ran.length === 1) throw new Error("a bug");
+    return `quote ${ran.length}`;
+  });
+  await using _ = network;
+  await network.settle();
+  const quote = () => client.quote("10", { idempotencyKey: "k" });
+  await assert.rejects(quote(), code("internal"));
+  assert.deepEqual([await quote(), await quote()], ["quote 2", "quote 2"]);
 });

@@ -320,14 +320,24 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     if (this.#controller === undefined) {
       this.#controller = new AbortController();
       if (this.#aborted !== undefined) this.#controller.abort(this.#aborted);
-      else if (this.#deadlineAt !== Infinity && !this.finished) {
-        const left = this.#deadlineAt - this.#owner.host.now();
-        this.#deadline = this.#owner.deadlines.add(left, () => {
-          this.abort(new CallError("deadline_exceeded", "the call's deadline has passed"));
-        });
-      }
+      else this.#abortAtDeadline();
     }
     return this.#controller.signal;
+  }
+
+  #abortAtDeadline(): void {
+    this.#deadline?.cancel();
+    if (this.#deadlineAt === Infinity || this.finished) return;
+    const left = this.#deadlineAt - this.#owner.host.now();
+    this.#deadline = this.#owner.deadlines.add(left, () => {
+      this.abort(new CallError("deadline_exceeded", "the call's deadline has passed"));
+    });
+  }
+
+  /** Gives the handler at least so much time from now on. */
+  extendDeadline(leastMs: number): void {
+    this.#deadlineAt = Math.max(this.#deadlineAt, this.#owner.host.now() + leastMs);
+    this.#abortAtDeadline();
   }
 
   get isAborted(): boolean {

@@ -22,8 +22,10 @@ export interface ServedMethod {
   readonly admission?: SessionAdmission | undefined;
   /** Checks a gateway's request, if the server has an `authorize` function. */
   readonly check?: CallCheck | undefined;
+  /** True for a service's call with an idempotency key. */
+  readonly isKeyed?: boolean;
   /**
-   * Set for a service's call with an idempotency key. Returns true if that key is in use, so that a
+   * Set for such a call. Returns true if that key is in use, so that a
    * call which `authorize` has refused may get the first answer. Its handler then never runs.
    */
   readonly allowRepeat?: (refusal: unknown) => Promise<boolean>;

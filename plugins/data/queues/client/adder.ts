@@ -219,7 +219,10 @@ export class Adder {
     const remedy = isSent
       ? "The job may exist. Repeat the add with the same id."
       : "Nothing was added. Repeat the add, or raise its timeout.";
-    return new CallError("deadline_exceeded", message, { mayHaveRun: isSent, remedy });
+    return new CallError("deadline_exceeded", message, {
+      ...isSent && { mayHaveRun: true },
+      remedy,
+    });
   }
 
   #overloaded(): CallError {
@@ -231,7 +234,10 @@ export class Adder {
 
   #aborted(signal: AbortSignal, isSent: boolean): CallError {
     const message = `add() of the queue "${this.#queue}" was aborted by the caller's signal`;
-    return new CallError("aborted", message, { mayHaveRun: isSent, cause: signal.reason });
+    return new CallError("aborted", message, {
+      ...isSent && { mayHaveRun: true },
+      cause: signal.reason,
+    });
   }
 }
 
