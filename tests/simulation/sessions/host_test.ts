@@ -199,7 +199,7 @@ scenario(
     const world = await SessionWorld.start(sim, "a");
     const push = () => world.session("k").push(1, { ...patient, idempotencyKey: "order-1" });
     await push();
-    world.hosts[0].clock.step(25 * 3_600_000);
+    for (const name of ["a", world.caller.name]) sim.clock(name).step(25 * 3_600_000);
     await sim.run(9 * 60_000);
     assert.equal(await push(), 1);
     await sim.run(3 * 60_000);
