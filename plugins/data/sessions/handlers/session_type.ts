@@ -320,14 +320,21 @@ export class SessionType implements ShardType {
 
     const change = this.#changeOf(draft, start, invocation);
     if (change === "none") return { result, state: undefined };
-    // The services layer checks the result too, but only after the change has been committed.
-    await validated(method.output, result, "the result");
-    await this.#checkEffects(effects, record?.timers ?? []);
-    if (change === "effects") return { result, state: start.state };
     const origin = start.state === noState
       ? undefined
       : { kind: "handled" as const, state: start.state };
-    return { result, state: await this.#encodeState(draft.state, "the state", origin) };
+    // The state is taken before any await, since it may share objects with the next handler's.
+    const [state] = await Promise.all([
+      change === "effects" ? start.state : this.#encodeState(draft.state, "the state", origin),
+      this.#checkOutput(invocation, result),
+    ]);
+    return { result, state };
+  }
+
+  /** The services layer checks the result too, but only after the change has been committed. */
+  async #checkOutput({ method, effects, record }: Invocation, result: unknown): Promise<void> {
+    await validated(method.output, result, "the result");
+    await this.#checkEffects(effects, record?.timers ?? []);
   }
 
   /**
