@@ -196,6 +196,14 @@ extendedScenario("a table from before finalizing stays spread", once, async (sim
   assert.equal(cluster.leaders(), "abc");
 });
 
+extendedScenario("a table spreads when a deploy gives it a rate", once, async (sim) => {
+  const cluster = await Cluster.start(sim);
+  assert.equal(cluster.leaders().length, 1);
+  cluster.program = (node) => node.host(tallies, {}, { rate: { perSecond: 1000 } });
+  await cluster.restartInTurn();
+  await cluster.untilLedBy("abc", 60_000);
+});
+
 extendedScenario("hosts in two datacenters share a table", once, async (sim) => {
   const describe = (name: string) => ({ datacenter: name === "c" ? "west" : "east" });
   assert.equal((await Cluster.start(sim, { describe })).leaders(), "abc");

@@ -34,7 +34,7 @@ export function shouldSpread(log: LogContext, slowCopies: SlowCopies): boolean {
   const { records, dependencies, id, host } = log;
   const { config, monitor, self } = dependencies;
   if (records.get(0)?.leaderTurn === undefined || records.owner(0) !== self.node) return false;
-  if (config.copies < maxGatheredHosts) return true;
+  if (!log.definition.gathers || config.copies < maxGatheredHosts) return true;
   if (!canGather(records.hosts)) return false;
   // A host with a slow network is found by the primaries on other hosts, so there must be some.
   if (slowCopies.areAllBackupsSlow) return true;
