@@ -22,6 +22,7 @@ const sink = defineService("sink", {
   methods: {
     take: { input: bytes, output: z.void() },
     render: { input: z.int(), output: z.void() },
+    save: { input: z.int(), output: bytes, idempotent: true },
   },
 });
 const blobs = defineTable("blob", {
@@ -57,7 +58,8 @@ const kinds: Record<string, Request> = {
 
 function serve(node: Node): void {
   const render = async () => void await sleep(1000);
-  node.serve(sink, { take() {}, render }, { concurrency: { render: capacity } });
+  const save = (length: number) => crypto.getRandomValues(new Uint8Array(length));
+  node.serve(sink, { take() {}, render, save }, { concurrency: { render: capacity } });
   node.host(blobs);
   node.host(inbox, {
     create: () => ({ count: 0 }),
@@ -97,6 +99,14 @@ for (const kind of Object.keys(kinds)) {
     declare(`${subject} lose only their surplus`, once, (sim) => check(sim, kind, network));
   }
 }
+
+scenario("a call that has changed something is not refused afterwards", once, async (sim) => {
+  const { worker } = await start(sim);
+  sim.link("worker", "a", { bytesPerSecond: 1_250_000 });
+  // The answers take 4 s, which is more than half of their timeout.
+  const save = () => worker.client(sink).save(50_000, { attempts: 1 });
+  await Promise.all(Array.from({ length: 100 }, save));
+});
 
 scenario("health names the work that a node keeps refusing, until that ends", once, async (sim) => {
   const { worker } = await start(sim);

@@ -483,7 +483,7 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     if (this.#aborted !== undefined && !this.#exchange.keeps) return this.threw(this.#aborted);
     const { link } = this.#exchange;
     const gate = this.priority === "critical" ? undefined : link?.gate?.(this.priority);
-    if (gate?.isOpen === false && this.#isRepeatable) return this.#respondInTurn(gate, body);
+    if (gate?.isOpen === false && this.#isRead) return this.#respondInTurn(gate, body);
     if (link?.full && !(this.priority === "critical" && link.takesCritical)) {
       // Wait, or a burst of large responses would overflow the link's buffer.
       const kept = copyOf(body);
@@ -502,11 +502,10 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     this.finish();
   }
 
-  /** True if the call may be refused even after its handler has run. */
-  get #isRepeatable(): boolean {
-    const { definition, streaming, isSession } = this.method;
-    const { readOnly, idempotent } = definition as { readOnly?: boolean; idempotent?: boolean };
-    return !streaming && (isSession ? readOnly : idempotent) === true;
+  /** True if the call changes nothing, and so may be refused even after its handler has run. */
+  get #isRead(): boolean {
+    const { definition, streaming } = this.method;
+    return !streaming && (definition as { readOnly?: boolean }).readOnly === true;
   }
 
   /** If the link cannot carry all answers, each would arrive too late unless some are left out. */
