@@ -17,6 +17,11 @@ const initialWindow = 16;
 const maxWindow = 256;
 /** After a refusal, this many calls are sent one at a time. */
 const pauseCalls = 16;
+/**
+ * The share of its timeout that a call may wait in a lane that is behind. It is less than the usual
+ * half, because no call may overtake another here, and so under overload each waits that long.
+ */
+const waitShare = 0.25;
 
 /** A call as the router sees it. */
 export interface RoutedCall extends IntrusiveSetMember {
@@ -36,14 +41,14 @@ export class Lane {
   readonly calls: RoutedCall[];
   /** True once a call was sent ahead of its turn. */
   isPipelined = false;
-  /** True from when a call is too late for lack of capacity, until all calls are in flight. */
-  isBehind = false;
   /** How long its calls have taken from their turn to their answer. */
   readonly durations: RecentDurations = new RecentDurations();
   /** How many calls may be in flight. After a refusal it is negative, and has to grow back. */
   #window = initialWindow;
   /** The index of the next call to send ahead. Those before it are in flight. */
   #next = 1;
+  /** The timeout of the latest call that was late, and when it or a refused one ended. */
+  #late: { readonly timeoutMs: number; endedAtMs: number } | undefined;
 
   constructor(first: RoutedCall) {
     this.calls = [first];
@@ -64,7 +69,20 @@ export class Lane {
       // Sending may have finished this call or others, and so moved them.
       if (calls[this.#next] === call) this.#next++;
     }
-    if (this.#next >= calls.length) this.isBehind = false;
+  }
+
+  /** A pipelined call has used nearly all of its time, although the owner is answering. */
+  fellBehind(timeoutMs: number, nowMs: number): void {
+    this.#late = { timeoutMs, endedAtMs: nowMs };
+  }
+
+  /** True if a call must be refused, because it would be late like a recent one. */
+  sheds(startedAtMs: number, timeoutMs: number, nowMs: number): boolean {
+    const late = this.#late;
+    if (late === undefined || nowMs - late.endedAtMs > late.timeoutMs) return false;
+    if (timeoutMs > late.timeoutMs || nowMs - startedAtMs <= waitShare * timeoutMs) return false;
+    late.endedAtMs = nowMs;
+    return true;
   }
 
   /** An attempt has failed, so the owner will refuse those that were sent after it. */
