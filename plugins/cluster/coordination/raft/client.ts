@@ -62,6 +62,7 @@ import {
 } from "./service.ts";
 import { type AnyWait, isAwaited, Wait } from "./wait.ts";
 import { type Commit, Session, ttlMs, urgentCall } from "./session.ts";
+import { kindOfTable, mainTable, type WorkKind } from "./work_kinds.ts";
 
 /** The default timeout of an operation, including retries, in ms. */
 const defaultTimeoutMs = 10_000;
@@ -107,15 +108,17 @@ export class GroupClient implements Coordination, AsyncDisposable {
   readonly id: string;
   readonly route: LeaderRoute;
   readonly seen: SeenHistory;
+  readonly deadlines: Deadlines;
   readonly #setup: ClientSetup;
   readonly #client: Client<typeof coordinationService>;
   readonly #closing = new AbortController();
-  readonly #deadlines: Deadlines;
   readonly #waits = new IntrusiveSet<AnyWait>();
   /** The reads requested in this turn of the event loop. */
   #reads: Read[] = [];
   /** The last known leader. */
   #leader: string | undefined;
+  /** When a leader last proved its quorum by an answer, in monotonic ms. */
+  #answeredAtMs = -Infinity;
   #isFindingLeader = false;
   #isCheckingLeader = false;
   /** For each leader, a controller that aborts when contact with it is lost. */
@@ -136,7 +139,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
   constructor(setup: ClientSetup) {
     this.id = setup.id;
     this.#setup = setup;
-    this.#deadlines = new Deadlines(setup.host);
+    this.deadlines = new Deadlines(setup.host);
     this.route = new LeaderRoute({
       host: setup.host,
       connect: (node) => this.#connect(node, this.#closing.signal),
@@ -166,14 +169,29 @@ export class GroupClient implements Coordination, AsyncDisposable {
   async commit(transaction: Transaction, options: CoordinationOptions = {}): Promise<CommitResult> {
     const fault = transactionFault(transaction);
     if (fault !== undefined) throw new MycnetError("invalid_argument", fault);
-    const wait = this.#wait<CommitResult>(options);
-    this.submit({ transaction, wait });
+    const kind = kindOfTable(mainTable(transaction));
+    const wait = this.#wait<CommitResult>(options, kind);
+    this.submit({ transaction, kind, wait, sequence: 0 });
     return await wait.promise;
   }
 
   /** Queues a commit on the current session, or on the next one. */
   submit(commit: Commit): void {
     this.#withSession(commit.wait, (session) => session.add(commit));
+  }
+
+  /** Notes that a leader has proved its quorum. */
+  noteAnswer(): void {
+    this.#answeredAtMs = this.#setup.host.now();
+  }
+
+  /** True if the group has served other requests while this one has waited, and still does. */
+  isServing({ sinceMs }: AnyWait): boolean {
+    const { host, hears } = this.#setup;
+    // A healthy group answers at least the session's renewals in this time.
+    const recentMs = host.now() - ttlMs / 2;
+    if (this.#answeredAtMs <= Math.max(sinceMs, recentMs)) return false;
+    return this.#leader !== undefined && hears(this.#leader);
   }
 
   async lease(options: CoordinationOptions = {}): Promise<Lease> {
@@ -189,12 +207,13 @@ export class GroupClient implements Coordination, AsyncDisposable {
     const { key, prefix, order, after, limit } = options;
     if (key === undefined) {
       const query = { prefix, order, after, limit };
-      return await this.#within(options, (signal) => this.#list(table, query, signal));
+      const list = (signal: AbortSignal) => this.#list(table, query, signal);
+      return await this.#within(options, list, kindOfTable(table));
     }
     // It would fail the whole batch.
     const fault = nameFault(table, "table") ?? nameFault(key, "key");
     if (fault !== undefined) throw new MycnetError("invalid_argument", fault);
-    const wait = this.#wait<TableView>(options);
+    const wait = this.#wait<TableView>(options, kindOfTable(table));
     if (this.#reads.push({ table, key, wait }) === 1) queueMicrotask(() => this.#sendReads());
     return await wait.promise;
   }
@@ -367,6 +386,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
     const before = this.seen.latest;
     const answer = await this.#client.read(keys, to);
     this.seen.checkRead(before, answer.revision, answer.source);
+    this.noteAnswer();
     return answer;
   }
 
@@ -405,7 +425,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#closing.abort(new MycnetError("closed", "this node is stopping"));
     for (const wait of this.#waits) wait.fail(this.#closing.signal.reason);
-    this.#deadlines[Symbol.dispose]();
+    this.deadlines[Symbol.dispose]();
     for (const it of this.#contacts.values()) it.abort();
     const session = this.#session;
     if (session === undefined) return;
@@ -498,7 +518,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
       try {
         return await this.read(table, { key, signal });
       } catch (error) {
-        if (codeOf(error) !== "no_quorum") throw error;
+        if (codeOf(error) !== "no_quorum" && codeOf(error) !== "deadline_exceeded") throw error;
       }
     }
     return await this.#list(table, range, signal);
@@ -572,14 +592,15 @@ export class GroupClient implements Coordination, AsyncDisposable {
    * Creates a wait that fails at the caller's timeout or signal. Throws if already aborted or
    * closed.
    */
-  #wait<T>({ timeout, signal }: CoordinationOptions): Wait<T> {
+  #wait<T>({ timeout, signal }: CoordinationOptions, kind: WorkKind = "runtime"): Wait<T> {
     const ms = timeout === undefined ? defaultTimeoutMs : parseDuration(timeout, "timeout");
     this.#closing.signal.throwIfAborted();
     signal?.throwIfAborted();
-    const giveUp = () => wait.fail(signal?.aborted ? signal.reason : this.#noQuorum(ms));
-    const deadline = this.#deadlines.add(ms, giveUp);
+    const giveUp = () =>
+      wait.fail(signal?.aborted ? signal.reason : this.#timedOut(wait, kind, ms));
+    const deadline = this.deadlines.add(ms, giveUp);
     const listening = signal && onAbort(signal, giveUp);
-    const wait: Wait<T> = new Wait(() => {
+    const wait: Wait<T> = new Wait(this.#setup.host.now(), ms, () => {
       deadline.cancel();
       listening?.[Symbol.dispose]();
       this.#waits.delete(wait);
@@ -589,18 +610,29 @@ export class GroupClient implements Coordination, AsyncDisposable {
   }
 
   /** Runs `work` with the caller's timeout and signal. */
-  #within<T>(options: CoordinationOptions, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
-    const wait = this.#wait<T>(options);
+  #within<T>(
+    options: CoordinationOptions,
+    work: (signal: AbortSignal) => Promise<T>,
+    kind?: WorkKind,
+  ): Promise<T> {
+    const wait = this.#wait<T>(options, kind);
     const over = new AbortController();
     wait.failed = (reason) => over.abort(reason);
     work(over.signal).then((it) => wait.answer(it), (error) => wait.fail(error));
     return wait.promise;
   }
 
-  #noQuorum(ms: number): MycnetError {
+  #timedOut(wait: AnyWait, kind: WorkKind, ms: number): MycnetError {
     if (this.seen.problem !== undefined) {
       const message = `consensus timed out after ${ms} ms: ${this.seen.problem}`;
       return new MycnetError("no_quorum", message, { remedy: oldLeaderRemedy });
+    }
+    if (this.isServing(wait)) {
+      const message = `timed out after ${ms} ms, while the Raft group answered other requests`;
+      const remedy = "Raise the timeout, or send less: the network or the Raft group is slow.";
+      // The runtime's own callers take `no_quorum` for an unknown outcome, and try again.
+      if (kind === "runtime") return new MycnetError("no_quorum", message, { remedy });
+      return new CallError("deadline_exceeded", message, { remedy, mayHaveRun: true });
     }
     const who = this.#leader === undefined
       ? "no Raft leader is known"

@@ -7,13 +7,18 @@
 export class Wait<T> {
   setIndex = -1;
   readonly promise: Promise<T>;
+  /** When it began, and when it times out, in monotonic ms. */
+  readonly sinceMs: number;
+  readonly untilMs: number;
   /** Called on failure. The wait's current holder sets it in order to drop its reference. */
   failed: ((reason: unknown) => void) | undefined;
   #resolve!: (value: T) => void;
   #reject!: (reason: unknown) => void;
   readonly #ended: () => void;
 
-  constructor(ended: () => void) {
+  constructor(sinceMs: number, timeoutMs: number, ended: () => void) {
+    this.sinceMs = sinceMs;
+    this.untilMs = sinceMs + timeoutMs;
     this.#ended = ended;
     this.promise = new Promise((resolve, reject) => {
       this.#resolve = resolve;
@@ -37,7 +42,7 @@ export class Wait<T> {
   }
 }
 
-export type AnyWait = Pick<Wait<unknown>, "setIndex" | "fail" | "failed">;
+export type AnyWait = Pick<Wait<unknown>, "setIndex" | "sinceMs" | "fail" | "failed">;
 
 /** Returns true while the caller of a request still waits for it. */
 export function isAwaited({ wait }: { readonly wait: { readonly isOver: boolean } }): boolean {
