@@ -268,8 +268,12 @@ export interface PeerLink {
   readonly usable: boolean;
   /** True while the send queue is full. Await `writable` before queuing more. */
   readonly full: boolean;
-  /** True while few critical messages are queued, so more are accepted even if it is full. */
-  readonly takesCritical?: boolean;
+  /** True while little of a priority is queued. The link then takes more of it, even if it is full. */
+  hasRoom?(priority: Priority): boolean;
+  /** The bytes of low priority that may be in flight. Further ones wait in the send queue. */
+  readonly lowWindowBytes?: number | undefined;
+  /** True while senders wait for room for a priority. */
+  hasWaiters?(priority: Priority): boolean;
   /** Returns the gate that lets only as many calls of a priority pass as the link can carry. */
   gate?(priority: Priority): CallGate;
   /** True while the link is at its limit of outgoing streams. Further ones are rejected. */
@@ -301,8 +305,9 @@ export interface PeerLink {
    * Resolves when the send queue has room. Rejects if the link closes or the signal aborts.
    * @param heldBytes memory that the caller holds while waiting, e.g. a response. If the total of
    * all waiters exceeds the link's `maxOutputBytes`, this rejects with `overloaded`. Default 0.
+   * @param priority makes it wait for `hasRoom` instead.
    */
-  writable(signal?: AbortSignal, heldBytes?: number): Promise<void>;
+  writable(signal?: AbortSignal, heldBytes?: number, priority?: Priority): Promise<void>;
   /** Sends a delivery acknowledgement. It is dropped if the link is closed; delivery repeats it. */
   ack(payload: Uint8Array): void;
   /** Says goodbye, finishes in-flight work (for at most `drainTimeoutMs`), then closes. */

@@ -347,7 +347,7 @@ export class LinkExchange implements LatentExchange, Disposable {
     this.#sending.add(link);
     try {
       while (!signal.aborted) {
-        await link.writable(signal);
+        await link.writable(signal, 0, "normal");
         const message = this.#gossip.poll(link, this.#dependencies.spores.now);
         if (message === undefined) return;
         link.send(frameType, noFields, message);

@@ -252,8 +252,12 @@ export class LargeFrame {
   /** True if enough of the frame fits in the `room` left in a slice of `sliceBytes`. */
   fits(room: number, sliceBytes: number): boolean {
     if (room === sliceBytes) return true;
-    const whole = this.#body.length <= sliceBytes;
-    return room >= (whole ? this.left : Math.min(this.left, minPieceBytes));
+    return room >= (this.#goesWhole(sliceBytes) ? this.left : Math.min(this.left, minPieceBytes));
+  }
+
+  /** Slices differ in size, so a frame that has been cut once stays in fragments. */
+  #goesWhole(sliceBytes: number): boolean {
+    return this.#body.length <= sliceBytes && this.#at === 0;
   }
 
   /**
@@ -269,7 +273,7 @@ export class LargeFrame {
   ): number {
     const size = this.#body.length;
     if (compressor !== undefined && size < compressor.thresholdBytes) compressor = undefined;
-    if (size <= sliceBytes) return this.#writeWhole(target, at, compressor);
+    if (this.#goesWhole(sliceBytes)) return this.#writeWhole(target, at, compressor);
     if (this.left > size) at = this.#writeFirst(target, at);
     const piece = this.#body.subarray(this.#at, this.#at + room);
     this.#at += piece.length;

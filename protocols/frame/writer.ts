@@ -149,14 +149,15 @@ export class FrameWriter {
 
   /**
    * The next bytes to write, or undefined. The buffer is the caller's until given back.
-   * @param holdsLow true to leave the lane of low priority queued.
+   * @param lowBytes cuts large frames of low priority into smaller slices; 0 leaves that lane queued.
    */
-  take(holdsLow = false): Uint8Array<ArrayBuffer> | undefined {
+  take(lowBytes: number = this.sliceBytes): Uint8Array<ArrayBuffer> | undefined {
     if (this.#epilogue.length > 0) this.#queueEpilogue();
     const bytes = this.bytes - this.#epilogueBytes;
     if (bytes === 0) return undefined;
-    const skipsLow = holdsLow && !this.#low.empty;
-    if (bytes <= this.#chunkBytes && !skipsLow) return this.#takeAll(bytes);
+    const skipsLow = lowBytes === 0 && !this.#low.empty;
+    const fitsLow = this.#low.position - this.#low.taken <= lowBytes;
+    if (bytes <= this.#chunkBytes && fitsLow) return this.#takeAll(bytes);
     if (!this.control.empty) return this.#takeSlice(this.control);
     if (skipsLow && this.#critical.empty && this.#high.empty && this.#normal.empty) {
       // A slice of the empty control lane is the held-back tail.
@@ -165,7 +166,8 @@ export class FrameWriter {
     const turn = this.#scheduler.next(skipsLow ? this.#waitingAboveLow : this.#waiting);
     const lane = this.lanes[turn]!;
     const { taken } = lane;
-    const output = this.#takeSlice(lane);
+    const isCut = lane === this.#low && lane.line[0] instanceof LargeFrame;
+    const output = this.#takeSlice(lane, isCut ? Math.min(lowBytes, this.sliceBytes) : undefined);
     this.#scheduler.took(turn, lane.taken - taken);
     return output;
   }
@@ -240,7 +242,7 @@ export class FrameWriter {
   }
 
   /** Takes one slice from a lane. */
-  #takeSlice(lane: OutputLane): Uint8Array<ArrayBuffer> {
+  #takeSlice(lane: OutputLane, sliceBytes: number = this.sliceBytes): Uint8Array<ArrayBuffer> {
     if (this.#tailBytes === 0) {
       const first = lane.line[0];
       if (first === undefined) return lane.takeOpen();
@@ -251,7 +253,7 @@ export class FrameWriter {
       }
     }
     const target = this.#buffer(this.sliceBytes);
-    const end = this.#copy(lane, target, this.#writeTail(target), this.sliceBytes);
+    const end = this.#copy(lane, target, this.#writeTail(target), sliceBytes, sliceBytes);
     return target.subarray(0, end - this.#holdTail(target, end));
   }
 
@@ -277,7 +279,13 @@ export class FrameWriter {
   }
 
   /** Moves up to `room` bytes from a lane to `target`. Returns the end offset. */
-  #copy(lane: OutputLane, target: Uint8Array, at: number, room: number): number {
+  #copy(
+    lane: OutputLane,
+    target: Uint8Array,
+    at: number,
+    room: number,
+    sliceBytes: number = this.sliceBytes,
+  ): number {
     const { line } = lane;
     for (let entry: LaneEntry | undefined; room > 0 && (entry = line[0]) !== undefined;) {
       if (entry instanceof Uint8Array) {
@@ -289,9 +297,9 @@ export class FrameWriter {
         this.#markTaken(lane, entry.length);
         this.giveBack(entry);
       } else {
-        if (!entry.fits(room, this.sliceBytes)) return at;
+        if (!entry.fits(room, sliceBytes)) return at;
         const { left } = entry;
-        at = entry.cut(target, at, room, this.sliceBytes, this.compressor);
+        at = entry.cut(target, at, room, sliceBytes, this.compressor);
         if (entry.left === 0) line.shift();
         room -= left - entry.left;
         this.#markTaken(lane, left - entry.left);

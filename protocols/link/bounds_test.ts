@@ -124,18 +124,28 @@ Deno.test("a command that fails changes nothing", () => {
   assert.deepEqual(pair.acceptorEvents.take(), [["failure", stream, "the answer is too large"]]);
 });
 
-Deno.test("a full link says so, and tells streams that waited when there is room", () => {
-  const pair = Pair.up({ limits: { outputHighWaterBytes: 1000 } });
+Deno.test("a lane without room says so, and tells streams that waited when there is some", () => {
+  const pair = Pair.up({ limits: { outputHighWaterBytes: 8000 } });
   const stream = pair.dialer.streams.open(call, noFields, none, true, 0);
   assert.equal(pair.dialer.streams.item(stream, new Uint8Array(500)), true);
   assert.equal(pair.dialer.streams.item(stream, new Uint8Array(500)), false);
-  assert(pair.dialer.streams.full);
+  assert(!pair.dialer.streams.hasRoom("normal"));
+  assert(pair.dialer.streams.hasRoom("low") && !pair.dialer.streams.full);
   assert.equal(pair.dialer.streams.item(stream, new Uint8Array(10)), false, "queued nevertheless");
   const output = pair.dialer.takeOutput()!;
   assert.deepEqual(pair.dialerEvents.take(), []);
   pair.dialer.giveBack(output);
   assert.deepEqual(pair.dialerEvents.take(), [["writable", stream]]);
-  assert(!pair.dialer.streams.full);
+  assert(pair.dialer.streams.hasRoom("normal"));
+});
+
+Deno.test("a link that one priority has filled has room for the others, up to its limit", () => {
+  const limits = { maxFrameBytes: 5000, outputHighWaterBytes: 4000, maxOutputBytes: 14_000 };
+  const { streams } = Pair.up({ limits }, { limits }).dialer;
+  streams.send(call, { priority: "low" }, new Uint8Array(4900));
+  assert(streams.full && !streams.hasRoom("low") && streams.hasRoom("normal"));
+  streams.send(call, noFields, new Uint8Array(4900));
+  assert(!streams.hasRoom("high"), "another frame of the largest size would not fit");
 });
 
 Deno.test("when a stream that waited fills the link again, the others wait on, and go first", () => {
@@ -154,7 +164,7 @@ Deno.test("when a stream that waited fills the link again, the others wait on, a
 });
 
 Deno.test("credit without measure lets a sender go on, and lets no more wait than without", () => {
-  const limits = { maxFrameBytes: 2048, outputHighWaterBytes: 4096, maxOutputBytes: 10_000 };
+  const limits = { maxFrameBytes: 2048, outputHighWaterBytes: 8 * 4096 };
   const pair = Pair.up({ limits }, { limits });
   const stream = pair.dialer.streams.open(call, noFields, none, true, 0);
   const grant = new Uint8Array(8);
@@ -169,7 +179,7 @@ Deno.test("credit without measure lets a sender go on, and lets no more wait tha
   // The sum overflows nothing: the credit stays, and is worth what it is.
   let sent = 0;
   while (pair.dialer.streams.item(stream, new Uint8Array(1000))) sent++;
-  assert(sent >= 3 && sent <= 4, `${sent} items until the link is full`);
+  assert(sent >= 3 && sent <= 4, `${sent} items until the lane has no room`);
   for (let i = 0; i < 400; i++) {
     pair.dialer.giveBack(pair.dialer.takeOutput()!);
     assert.deepEqual(pair.dialerEvents.take(), [["writable", stream]]);

@@ -304,6 +304,11 @@ export class LinkMachine<Owner = undefined> {
     return this.#peerClockMs;
   }
 
+  /** The bytes of low priority that may be in flight; undefined unless they are paced. */
+  get lowWindowBytes(): number | undefined {
+    return this.#lowWindow?.bytes;
+  }
+
   /** Makes a dormant link ping at once, and at the normal interval for a while. */
   wake(nowMs: number): void {
     this.#liveness?.wake(nowMs);
@@ -378,7 +383,7 @@ export class LinkMachine<Owner = undefined> {
    * The caller owns the buffer until `giveBack`.
    */
   takeOutput(): Uint8Array<ArrayBuffer> | undefined {
-    let output = this.#writer.take(this.#lowWindow?.isFull === true && !this.#isClosed());
+    let output = this.#writer.take(this.#isClosed() ? undefined : this.#lowWindow?.sliceBytes);
     if (output === undefined) return undefined;
     this.#pingForWindow();
     if (this.#signer !== undefined) {

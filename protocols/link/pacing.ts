@@ -1,8 +1,8 @@
 /**
  * Limits the bytes of low priority that are in flight on a link.
  *
- * Priorities apply only to output that the link still holds. Deno's QUIC accepts over a megabyte at
- * once, which is ten seconds on a slow network, and a call would wait behind all of it.
+ * Priorities apply only to output that the link still holds. A socket or a relay accepts up to a
+ * megabyte at once, which is 8 s on a slow network, and a call would wait behind all of it.
  *
  * A pong confirms the bytes that were written before its ping, so every release can be the peer.
  * As in TCP Vegas, the window follows the delivery rate, and aims at a short queue.
@@ -10,8 +10,11 @@
 
 const minWindowBytes = 32 * 1024;
 const maxWindowBytes = 16 * 1024 * 1024;
+const minSliceBytes = 8 * 1024;
 /** The queueing delay that the window aims at, beyond twice the round trip, in ms. */
 const targetDelayMs = 50;
+/** On a mobile link, it aims at so many times the jitter instead, which is no sign of a queue. */
+const jitterFactor = 3;
 const pingsPerWindow = 4;
 const maxTrackedPings = 64;
 /** The ids of the window's pings start here, far above those of health checks. */
@@ -37,6 +40,9 @@ export class LowPriorityWindow {
   #pingCount = 0;
   /** The round trip without a queue of low priority. */
   #baseMs = Infinity;
+  /** The mean difference of consecutive round trips, as in RFC 3550. A standing queue adds none. */
+  #jitterMs = 0;
+  #previousMs: number | undefined;
   #needsBase = false;
 
   /** @param written returns the number of bytes that the low lane has handed out. */
@@ -45,9 +51,21 @@ export class LowPriorityWindow {
     this.#written = written;
   }
 
+  /** The size of the window. */
+  get bytes(): number {
+    return this.#windowBytes;
+  }
+
   /** True while the low lane must wait. */
   get isFull(): boolean {
     return this.#written() - this.#confirmed >= this.#windowBytes;
+  }
+
+  /** The bytes that the low lane may hand out next. A whole slice would overshoot a small window. */
+  get sliceBytes(): number {
+    if (this.isFull) return 0;
+    const inFlight = this.#written() - this.#confirmed;
+    return Math.max(minSliceBytes, Math.floor(this.#windowBytes - inFlight));
   }
 
   /** Returns the id of a ping that the caller must send now, if one is due. */
@@ -75,13 +93,15 @@ export class LowPriorityWindow {
     const wasFull = this.isFull;
     this.#confirmed = position;
     this.#baseMs = inFlight === 0 ? tookMs : Math.min(this.#baseMs, tookMs);
+    this.#jitterMs += (Math.abs(tookMs - (this.#previousMs ?? tookMs)) - this.#jitterMs) / 16;
+    this.#previousMs = tookMs;
     // If the path has become longer, an outdated base would keep the window at its minimum.
     this.#needsBase = wasFull && position === this.#written();
     if (inFlight > 0) this.#resize(inFlight, tookMs);
   }
 
   #resize(inFlight: number, tookMs: number): void {
-    const allowedMs = 2 * this.#baseMs + targetDelayMs;
+    const allowedMs = 2 * this.#baseMs + Math.max(targetDelayMs, jitterFactor * this.#jitterMs);
     const fitting = inFlight * allowedMs / tookMs;
     const window = this.#windowBytes;
     this.#windowBytes = tookMs > allowedMs

@@ -5,7 +5,7 @@ import { bytes, Pair } from "./testing.ts";
 const type = 0x03ff;
 const batch = new Uint8Array(20_000);
 
-/** One direction of a network whose sender buffers without limit, as QUIC nearly does. */
+/** One direction of a network whose sender buffers without limit. */
 class Pipe {
   readonly #queue: { readonly atMs: number; readonly data: Uint8Array }[] = [];
   #freeAtMs = 0;
@@ -54,7 +54,7 @@ function saturate(network: Network, ms: number): { longestMs: number; utilizatio
 
 for (
   const { name, allowedMs, ...network } of [
-    { name: "slow", bytesPerMs: 125, delayMs: 10, allowedMs: 1000 },
+    { name: "slow", bytesPerMs: 125, delayMs: 10, allowedMs: 400 },
     { name: "fast", bytesPerMs: 5000, delayMs: 1, allowedMs: 100 },
     { name: "long", bytesPerMs: 2500, delayMs: 100, allowedMs: 500 },
   ]

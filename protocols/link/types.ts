@@ -271,8 +271,8 @@ export interface LinkOptions {
    */
   slowdown?(): number;
   /**
-   * Returns the time in ms. If given, output of low priority is paced by round trips, for a
-   * transport whose own buffer is so large that other output would wait behind it.
+   * Returns the time in ms. If given, output of low priority is paced by round trips, so that
+   * other output does not wait behind it in the buffers of sockets and relays.
    */
   readonly pacingClock?: () => number;
   /**

@@ -112,7 +112,10 @@ export const peersConfig = z.strictObject({
           "links, but a slow reader uses more memory.",
       ),
     highWaterBytes: boundedInt(1024, 2 ** 30).default(1024 * kib)
-      .describe("Number of queued bytes at which senders start to wait (backpressure)."),
+      .describe(
+        "Number of queued bytes at which senders wait (backpressure). Messages and streams " +
+          "wait at an eighth of this in their own priority.",
+      ),
     maxOutputBytes: boundedInt(64 * kib, 2 ** 31).default(40 * 1024 * kib)
       .describe(
         "Number of queued bytes at which a peer that is not reading is disconnected. At " +

@@ -188,7 +188,6 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
       },
       capacity: this.#capacity,
       typeOf: (id) => this.#view.get(id)?.type,
-      hidesBacklog: (connection) => callLinks.isQuic(connection),
       handlers: this.#handlers,
       paths: this.#paths,
       extensions: (connection) => callLinks.extensions(connection),

@@ -207,7 +207,7 @@ export class Feed implements Disposable {
     if (link === undefined || !link.usable || this.#unfiltered.size > 0) {
       return this.#startFetching();
     }
-    while (!this.queue.isEmpty && this.pace.hasRoom && !link.full) void this.#sendBatch(link);
+    while (!this.queue.isEmpty && this.pace.hasRoom(link) && !link.full) void this.#sendBatch(link);
     if (this.queue.isEmpty) this.backloggedSinceMs = undefined;
     else if (link.full && !this.#isSendDue) this.#sendAfter(link.writable(this.#ended.signal));
   }
@@ -274,9 +274,7 @@ export class Feed implements Disposable {
     const missed = [...this.#missed];
     const unfiltered = [...this.#unfiltered];
     const request = encode({ feed: this.#id, topics: published(), missed, table, version });
-    const sentMs = host.now();
     const response = readFiltersResponse(await sendRequest(link, "filters", request));
-    this.pace.noteRoundTrip(host.now() - sentMs, link !== this.#link);
     this.#filters.apply(response);
     const added = response.changes.flatMap(([, filter]) => filter ? [filter] : []);
     this.#checkFilters(added);

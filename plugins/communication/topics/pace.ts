@@ -1,19 +1,17 @@
 /**
- * Measures how fast a subscriber confirms batches, and sizes the window of its feed from that.
+ * Measures how fast a subscriber confirms batches, and limits those that are open.
  *
- * A batch that is in a socket's buffer can no longer yield to a call or to another topic. So the
- * window holds little more than the link carries in a round trip. As in BBR, the link's rate is the
+ * A batch that a link has queued can no longer yield to another topic. So a feed has no more open
+ * than its link lets be in flight (`protocols/link/pacing.ts`). As in BBR, the link's rate is the
  * highest of the recent samples, since a sample is low whenever there was little to send.
  */
+import type { PeerLink } from "../../../core/mod.ts";
 import type { Batch } from "./batch.ts";
 
-const minWindowBytes = 32 * 1024;
 const maxWindowBytes = 1024 * 1024;
 const maxOpenBatches = 64;
 /** Fewer than a default backlog holds, so that a quick handler is not overrun in one turn. */
 const maxOpenValues = 8192;
-/** The window covers two round trips and this much, in ms. */
-const slackMs = 50;
 /** A sample counts for one to two such periods, in ms. */
 const periodMs = 5000;
 /** Higher rates count as equal, because their samples are mostly noise, in bytes per ms. */
@@ -34,7 +32,6 @@ export class Pace {
   #openBytes = 0;
   #openValues = 0;
   #confirmedBytes = 0;
-  #roundTripMs = Infinity;
   #rate = 0;
   #previousRate = 0;
   #periodEndMs = -Infinity;
@@ -48,16 +45,10 @@ export class Pace {
     return this.#openBatches === 0;
   }
 
-  /** True if another batch may be sent. */
-  get hasRoom(): boolean {
+  /** True if another batch may be sent on a link. */
+  hasRoom({ lowWindowBytes = maxWindowBytes }: Pick<PeerLink, "lowWindowBytes">): boolean {
     if (this.#openBatches >= maxOpenBatches || this.#openValues >= maxOpenValues) return false;
-    const windowBytes = this.rate * (2 * this.#roundTripMs + slackMs);
-    return this.#openBytes < Math.min(maxWindowBytes, Math.max(minWindowBytes, windowBytes));
-  }
-
-  /** Notes how long a small request has taken. Call it before the first batch on a link. */
-  noteRoundTrip(ms: number, isNewLink: boolean): void {
-    this.#roundTripMs = isNewLink ? ms : Math.min(this.#roundTripMs, ms);
+    return this.#openBytes < Math.min(maxWindowBytes, lowWindowBytes);
   }
 
   open({ bytes, count }: Batch, nowMs: number): OpenBatch {
@@ -70,7 +61,6 @@ export class Pace {
   /** Takes a sample from a batch that has arrived. */
   confirm({ bytes, sentMs, confirmedBefore }: OpenBatch, nowMs: number): void {
     this.#confirmedBytes += bytes;
-    this.noteRoundTrip(nowMs - sentMs, false);
     if (nowMs >= this.#periodEndMs) {
       this.#previousRate = this.#rate;
       this.#rate = 0;

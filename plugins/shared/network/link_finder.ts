@@ -19,6 +19,7 @@ import {
   type SendOptions,
 } from "../../../core/mod.ts";
 import { asUnsent } from "../calls/unsent.ts";
+import { hasRoom, takesAtOnce } from "./link_room.ts";
 
 /** The number of links to try if each breaks before anything was queued on it. */
 const linkAttempts = 3;
@@ -42,16 +43,17 @@ export class LinkFinder {
   }
 
   /**
-   * Returns a usable link with buffer space. Dials if there is none, and waits while it is full.
+   * Returns a usable link with room for a priority. Dials if there is none, and waits for room.
    * @param late ends the search with its reason.
    */
   async find(
     node: string,
-    options: Pick<SendOptions, "signal" | "wait">,
+    options: Pick<SendOptions, "signal" | "wait" | "priority">,
     use: LinkUse = "ordered",
     late?: AbortSignal,
     timeoutMs?: number,
   ): Promise<PeerLink> {
+    const { priority = "normal" } = options;
     const own = [options.signal, late].filter((it) => it !== undefined);
     const signal = own.length > 1 ? AbortSignal.any(own) : own[0];
     for (let attempt = 1;; attempt++) {
@@ -60,16 +62,17 @@ export class LinkFinder {
         const present = use === "bulk" ? undefined : this.#peers.link(node, use);
         const link = present ?? await this.#dial(node, use, signal, timeoutMs);
         this.check(undefined);
-        if (!link.full) return link;
+        if (hasRoom(link, priority)) return link;
         if (options.wait === false) {
+          if (takesAtOnce(link, priority)) return link;
           throw new MycnetError(
             "overloaded",
             `the send queue of the link to node "${node}" is full`,
           );
         }
-        await link.writable(signal);
+        await link.writable(signal, 0, priority);
         this.check(undefined);
-        if (link.usable && !link.full) return link;
+        if (link.usable && hasRoom(link, priority)) return link;
       } catch (error) {
         if (options.signal?.aborted) throw abortedError(options.signal);
         signal?.throwIfAborted();

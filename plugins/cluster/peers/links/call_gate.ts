@@ -40,9 +40,10 @@ interface UnsentCalls {
 }
 
 /** The gate of one priority of a link. */
-export class LinkCallGate implements CallGate {
+export class LinkCallGate implements CallGate, Disposable {
   readonly #host: Pick<Host, "now" | "after" | "log">;
   readonly #link: GatedLink;
+  readonly #deadlines: Deadlines;
   readonly #waiting: WaitQueue<GatedCall>;
   readonly #unsent: UnsentCalls[] = [];
   #unsentBytes = 0;
@@ -56,7 +57,8 @@ export class LinkCallGate implements CallGate {
   constructor(host: Pick<Host, "now" | "after" | "log">, link: GatedLink) {
     this.#host = host;
     this.#link = link;
-    this.#waiting = new WaitQueue(new Deadlines(host));
+    this.#deadlines = new Deadlines(host);
+    this.#waiting = new WaitQueue(this.#deadlines);
   }
 
   get isOpen(): boolean {
@@ -109,6 +111,12 @@ export class LinkCallGate implements CallGate {
     this.#forgetWritten();
     // Later, since the link may be in the middle of a write, or of telling others about its end.
     if (this.#waiting.size > 0) queueMicrotask(() => this.#admit());
+  }
+
+  /** Call it when the link has closed. The waiting calls resume, and no timer is left. */
+  [Symbol.dispose](): void {
+    this.review();
+    this.#deadlines[Symbol.dispose]();
   }
 
   #admit(): void {

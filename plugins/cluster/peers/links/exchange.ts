@@ -59,7 +59,8 @@ export class LinkExchange implements IncomingExchange {
     } catch (error) {
       throw translate(error);
     }
-    return this.link.wrote() && credit;
+    this.link.wrote();
+    return credit;
   }
 
   end(): void {

@@ -47,6 +47,7 @@ import { isRuntimeExchange } from "../../../shared/network/runtime_traffic.ts";
 import { InputBudget } from "../../../shared/network/input_budget.ts";
 import type { SpreadingLink } from "../../../shared/network/spreading_link.ts";
 import { isBackground, isGossip } from "./background.ts";
+import { isFullFor } from "../../../shared/network/link_room.ts";
 import { LinkCallGate } from "./call_gate.ts";
 import { type CompressionCounters, compressionOf, type LinkCompressor } from "./compression.ts";
 import { type ExchangeLink, kept, LinkExchange, translate } from "./exchange.ts";
@@ -157,6 +158,8 @@ export class Link implements ExchangeLink {
   readonly #writer: LinkWriter;
   readonly #timer: LazyTimer;
   readonly #writeWaiters: WriteWaiters;
+  /** The senders that wait for room in one priority's lane. */
+  readonly #laneWaiters = new Map<Priority, WriteWaiters>();
   readonly #intake: Intake;
   readonly #resolveGone: () => void;
   #compression: LinkCompressor | undefined;
@@ -235,6 +238,7 @@ export class Link implements ExchangeLink {
       took: () => {
         this.#reviewGates();
         this.#writeWaiters.made();
+        for (const waiters of this.#laneWaiters.values()) waiters.made();
       },
     });
     this.#intake = new Intake({
@@ -292,8 +296,16 @@ export class Link implements ExchangeLink {
     return this.streams.full;
   }
 
-  get takesCritical(): boolean {
-    return this.streams.takesCritical;
+  hasRoom(priority: Priority): boolean {
+    return this.streams.hasRoom(priority);
+  }
+
+  get lowWindowBytes(): number | undefined {
+    return this.#machine.lowWindowBytes;
+  }
+
+  hasWaiters(priority: Priority): boolean {
+    return (this.#laneWaiters.get(priority)?.size ?? 0) > 0;
   }
 
   get crowded(): boolean {
@@ -307,7 +319,7 @@ export class Link implements ExchangeLink {
   #addGate(priority: Priority): LinkCallGate {
     const gate = new LinkCallGate(this.#host, {
       lane: this.streams.lane(priority),
-      isFull: () => this.streams.full,
+      isFull: () => isFullFor(this, priority),
       isUsable: () => this.usable,
     });
     this.#gates.set(priority, gate);
@@ -413,8 +425,10 @@ export class Link implements ExchangeLink {
     return exchange;
   }
 
-  writable(signal?: AbortSignal, heldBytes?: number): Promise<void> {
-    return this.#writeWaiters.wait(signal, heldBytes);
+  writable(signal?: AbortSignal, heldBytes?: number, priority?: Priority): Promise<void> {
+    if (priority === undefined) return this.#writeWaiters.wait(signal, heldBytes);
+    const create = () => this.#writeWaiters.sibling(() => !this.hasRoom(priority));
+    return this.#laneWaiters.getOrInsertComputed(priority, create).wait(signal, heldBytes);
   }
 
   ack(payload: Uint8Array): void {
@@ -628,9 +642,11 @@ export class Link implements ExchangeLink {
     this.#timer[Symbol.dispose]();
     this.#policyListener?.[Symbol.dispose]();
     this.#caughtUp?.resolve();
-    this.#writeWaiters.close(`the link closed: ${reason.message}`);
+    for (const waiters of [this.#writeWaiters, ...this.#laneWaiters.values()]) {
+      waiters.close(`the link closed: ${reason.message}`);
+    }
     this.#events.down(this, reason);
-    this.#reviewGates();
+    for (const gate of this.#gates.values()) gate[Symbol.dispose]();
     // Remaining output (a goodbye or a refusal) is still sent, if the peer reads it in time.
     this.#closeTimer = this.#host.after(closeTimeoutMs, () => this.connection.destroy());
     this.#writer.finish();

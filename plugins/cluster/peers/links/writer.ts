@@ -250,6 +250,13 @@ export class WriteWaiters {
     return this.#waiters.size;
   }
 
+  /** Returns an empty queue of the same link, for senders that wait for another kind of space. */
+  sibling(full: () => boolean): WriteWaiters {
+    const sibling = new WriteWaiters(full, this.#maxHeldBytes);
+    sibling.#closed = this.#closed;
+    return sibling;
+  }
+
   /**
    * Resolves when there is space, in FIFO order. Rejects with the signal's reason, with
    * `unavailable` when the link closes, or with `overloaded` if `maxHeldBytes` or `maxWaiters`

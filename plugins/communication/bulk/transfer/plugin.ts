@@ -180,7 +180,7 @@ export class NodeBulk implements Bulk, Disposable {
     let link: PeerLink;
     try {
       this.#finder.check(options.signal);
-      link = await this.#finder.find(node, { signal: options.signal }, "bulk");
+      link = await this.#finder.find(node, { signal: options.signal, priority }, "bulk");
     } catch (error) {
       this.#failed++;
       throw error;

@@ -11,7 +11,7 @@
  * outbox. The `Delivery` contract states the guarantees, and protocols/delivery implements them.
  */
 import { decodeNotices, lanes, Senders } from "@mycnet/protocols/delivery";
-import { messageTypeName } from "@mycnet/protocols/frame";
+import { messageTypeName, type Priority } from "@mycnet/protocols/frame";
 import { isNodeId, type NodeType } from "@mycnet/protocols/identity";
 import {
   abortedError,
@@ -43,6 +43,7 @@ import {
   type Timer,
   type WaitingMessages,
 } from "../../../../core/mod.ts";
+import { takesAtOnce } from "../../../shared/network/link_room.ts";
 import { checkFrame } from "../../../shared/node/actors.ts";
 import { isAwaitedWork } from "../../../shared/calls/awaited_work.ts";
 import type { GuaranteedOptions } from "../../../shared/calls/guaranteed.ts";
@@ -203,7 +204,7 @@ export class NodeDelivery implements Delivery, Disposable {
     const peer = this.#peer(node);
     const channel = peer.volatile(index);
     const refused = options.wait === false
-      ? channel.full(body.length) || this.#setup.peers.link(node)?.full === true
+      ? channel.full(body.length) || this.#isLinkFull(node, channel.priority)
       : !channel.mayWait(body.length);
     if (refused) {
       return this.#refuse(
@@ -225,6 +226,11 @@ export class NodeDelivery implements Delivery, Disposable {
       channel.offer(message);
       peer.send(channel);
     });
+  }
+
+  #isLinkFull(node: string, priority: Priority): boolean {
+    const link = this.#setup.peers.link(node);
+    return link !== undefined && !takesAtOnce(link, priority);
   }
 
   receive(receiver: (message: ArrivedMessage) => MessageVerdict): Disposable {

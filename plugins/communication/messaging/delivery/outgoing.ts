@@ -3,8 +3,8 @@
  *
  * All channels use the node's ordered link while it is usable. Otherwise another link is found or
  * dialled, each channel announces its first sequence number, and unacknowledged messages are sent
- * first (protocols/delivery). While the link is full, messages wait in their channels. One timer
- * serves all channels, and is set at most once per event loop turn.
+ * first (protocols/delivery). While the link has no room, messages wait in their channels. One
+ * timer serves all channels, and is set at most once per event loop turn.
  *
  * A failed dial fails the `high` messages that were never sent, and counts as an attempt for the
  * others. Guaranteed messages are retried indefinitely, with backoff.
@@ -21,6 +21,7 @@ import {
   type Timer,
 } from "../../../../core/mod.ts";
 import { asUnsent } from "../../../shared/calls/unsent.ts";
+import { hasRoom } from "../../../shared/network/link_room.ts";
 import { firstUnmarked } from "./client_broadcasts.ts";
 import { expiredMs } from "./config.ts";
 import type { DeadLetters } from "./dead_letters.ts";
@@ -59,7 +60,8 @@ export class OutgoingPeer implements Disposable {
   #generation: number | undefined;
   #turnScheduled = false;
   #pumpDue = false;
-  #awaitingRoom: PeerLink | undefined;
+  /** The link on which each channel waits for room. */
+  readonly #awaitingRoom = new Map<OutgoingChannel, PeerLink>();
   #dialling = false;
   #failures = 0;
   #redial: Timer | undefined;
@@ -305,20 +307,21 @@ export class OutgoingPeer implements Disposable {
     const { window } = channel;
     if (window.announceDue && window.size > 0) this.#announce(link);
     const nowMs = this.#setup.turnMs();
-    while (!link.full) {
+    while (hasRoom(link, channel.priority)) {
       const message = window.poll(nowMs);
       if (message === undefined) return;
       if (!this.#transmit(link, channel, message)) return;
     }
-    if (window.size > 0) this.#awaitRoom(link);
+    if (window.size > 0) this.#awaitRoom(link, channel);
   }
 
   /** Returns false if the link accepts no more messages. */
   #transmit(
     link: PeerLink,
-    { window, space, priority }: OutgoingChannel,
+    channel: OutgoingChannel,
     message: OutgoingMessage,
   ): boolean {
+    const { window, space, priority } = channel;
     const { sequence } = window;
     const redelivered = window.mayBeDuplicate || message.redelivered;
     const { type, body } = message;
@@ -351,7 +354,7 @@ export class OutgoingPeer implements Disposable {
       const code = codeOf(error);
       if (code === "overloaded" || code === "unavailable") {
         window.unpoll(false);
-        if (code === "overloaded") this.#awaitRoom(link);
+        if (code === "overloaded") this.#awaitRoom(link, channel);
         else this.#unlink();
         return false;
       }
@@ -383,14 +386,14 @@ export class OutgoingPeer implements Disposable {
     if (notices.length > 0) link.ack(encodeNotices(notices));
   }
 
-  #awaitRoom(link: PeerLink): void {
-    if (this.#awaitingRoom === link) return;
-    this.#awaitingRoom = link;
+  #awaitRoom(link: PeerLink, channel: OutgoingChannel): void {
+    if (this.#awaitingRoom.get(channel) === link) return;
+    this.#awaitingRoom.set(channel, link);
     const done = () => {
-      if (this.#awaitingRoom === link) this.#awaitingRoom = undefined;
+      if (this.#awaitingRoom.get(channel) === link) this.#awaitingRoom.delete(channel);
       this.sendSoon();
     };
-    link.writable(this.#setup.signal).then(done, done);
+    link.writable(this.#setup.signal, 0, channel.priority).then(done, done);
   }
 
   #dial(): void {
@@ -435,7 +438,8 @@ export class OutgoingPeer implements Disposable {
   #tick(): void {
     const nowMs = this.#setup.turnMs();
     for (const channel of this.channels) {
-      if (this.#link?.full) channel.window.postpone(nowMs);
+      const link = this.#link;
+      if (link !== undefined && !hasRoom(link, channel.priority)) channel.window.postpone(nowMs);
       else channel.window.handleTimer(nowMs);
       channel.refill();
     }

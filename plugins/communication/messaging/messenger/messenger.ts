@@ -2,8 +2,8 @@
  * The sending side of the messenger: named messages and requests between nodes.
  *
  * A name resolves to a frame type and, for `custom.` names, a route. Sending uses the best link to
- * the node, or dials one. If the link is full, the sender waits or fails with `overloaded`, so that
- * backpressure reaches the source.
+ * the node, or dials one. While the link has no room, a message waits in order, so that backpressure
+ * reaches the source. A request waits at the link's gate, and may be refused like a call.
  *
  * The caller may reuse its bytes as soon as a method returns, so a message that waits has a copy.
  * The exception is a `high` message, where a copy would cost over a tenth of the throughput.
@@ -72,9 +72,12 @@ import { KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { Tracing } from "../../../shared/calls/tracing.ts";
 import { expiryFields } from "../../../shared/network/clocked_link.ts";
 import { LinkFinder } from "../../../shared/network/link_finder.ts";
+import { hasRoom, takesAtOnce } from "../../../shared/network/link_room.ts";
+import { workRefused } from "../../../shared/node/refused_work.ts";
 import { spreadCall } from "../../../shared/network/spreading_link.ts";
 import { checkRelation, fitAffinity } from "../../../shared/calls/relation.ts";
 import { AwaitedLinks } from "./awaited_links.ts";
+import { gateOf, sendInTurn, takesRequest } from "./gated_request.ts";
 import { Handlers } from "./handlers.ts";
 import type { KnownServers } from "./known_servers.ts";
 import { guaranteedRecipients } from "./recipients.ts";
@@ -212,10 +215,8 @@ export class NodeMessenger implements ByteSender, Disposable {
       if (level === undefined || level === "high" && this.#awaitedLinks.has(node)) {
         return this.#sendWhenLinked(node, resolved, copyOf(bytes), options);
       }
-      // A critical message bypasses a full link only if it would not wait, so waiting messages stay
-      // in order.
-      const isFull = link?.full &&
-        !(options.priority === "critical" && options.wait === false && link.takesCritical);
+      const mayPass = options.wait === false ? takesAtOnce : hasRoom;
+      const isFull = link !== undefined && !mayPass(link, options.priority);
       if (level === "best-effort" && (link === undefined || isFull)) {
         const isRefused = isFull && options.wait === false;
         return this.#sendLater(node, resolved, isRefused ? bytes : copyOf(bytes), options);
@@ -246,10 +247,11 @@ export class NodeMessenger implements ByteSender, Disposable {
       if (options.idempotencyKey !== undefined) checkIdempotencyKey(options.idempotencyKey);
       this.#finder.check(options.signal);
       this.#handlers.noteRequest(resolved, node);
-      const link = this.#peers.link(node, "spread");
-      return link === undefined || link.full
-        ? this.#askLater(node, resolved, name, copyOf(bytes), timeoutMs, options)
-        : this.#ask(spreadCall(link), resolved, name, bytes, timeoutMs, options);
+      const found = this.#peers.link(node, "spread");
+      const link = found && spreadCall(found);
+      return link !== undefined && takesRequest(link, options.priority)
+        ? this.#ask(link, resolved, name, bytes, timeoutMs, options)
+        : this.#askLater(node, resolved, name, copyOf(bytes), timeoutMs, options);
     } catch (error) {
       this.#failed++;
       return Promise.reject(error);
@@ -580,8 +582,20 @@ export class NodeMessenger implements ByteSender, Disposable {
     } finally {
       deadline.cancel();
     }
-    const leftMs = timeoutMs - (this.#host.now() - startMs);
-    return await this.#ask(link, resolved, name, bytes, leftMs, options);
+    const leftMs = () => timeoutMs - (this.#host.now() - startMs);
+    const ask = () => this.#ask(link, resolved, name, bytes, leftMs(), options);
+    const gate = gateOf(link, options.priority);
+    if (gate === undefined || gate.isOpen) return await ask();
+    return await sendInTurn(gate, node, {
+      leftMs: leftMs(),
+      signal: options.signal,
+      send: () =>
+        link.usable ? ask() : this.#askLater(node, resolved, name, bytes, leftMs(), options),
+      failed: (isRefused) => {
+        this.#failed++;
+        if (isRefused) this.#host.emit(workRefused, `requests of ${name}`);
+      },
+    });
   }
 
   #ask(
@@ -618,6 +632,7 @@ export class NodeMessenger implements ByteSender, Disposable {
         false,
         pending,
       );
+      gateOf(link, priority)?.sent(bytes.length);
       pending.opened(exchange, this.#deadlines.add(leftMs, pending.expire.bind(pending)));
       if (signal) pending.heed(signal);
       if (isApplicationMessage(name)) {

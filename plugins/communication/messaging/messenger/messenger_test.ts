@@ -225,12 +225,12 @@ Deno.test("senders of best effort wait while a peer does not read, and fail at o
   }));
   sends.catch(() => {});
   await cluster.host.barrier();
-  // One write of up to the high-water mark is on its way, as much again is queued, the rest waits.
-  assert(sent >= 4 && sent <= 12, `${sent} were taken`);
+  // One message is on its way and leaves no room in its lane, so the rest waits.
+  assert(sent >= 1 && sent <= 2, `${sent} were taken`);
   const refused = await cluster.fails(a.send("b", "custom.bulk", chunk, { wait: false }));
   assert.equal(refused.code, "overloaded");
   const impatient = await cluster.fails(
-    a.request("b", "custom.bulk", chunk, { timeout: 50 }),
+    a.request("b", "custom.question", chunk, { timeout: 50 }),
   );
   assert.equal(impatient.code, "deadline_exceeded");
   wire.acceptor.resume();

@@ -484,7 +484,7 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     const { link } = this.#exchange;
     const gate = this.priority === "critical" ? undefined : link?.gate?.(this.priority);
     if (gate?.isOpen === false && this.#isRead) return this.#respondInTurn(gate, body);
-    if (link?.full && !(this.priority === "critical" && link.takesCritical)) {
+    if (link?.full && !link.hasRoom?.(this.priority)) {
       // Wait, or a burst of large responses would overflow the link's buffer.
       const kept = copyOf(body);
       link.writable(undefined, body.length).then(
