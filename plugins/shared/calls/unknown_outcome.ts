@@ -12,6 +12,7 @@ const unanswered: readonly unknown[] = [
   "unavailable",
   "closed",
   "aborted",
+  "answer_gone",
 ];
 /** As in `TimeoutError`, `ETIMEDOUT`, `ECONNRESET`, `BrokenPipe` or `StripeConnectionError`. */
 const lostNames =

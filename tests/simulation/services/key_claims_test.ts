@@ -7,6 +7,7 @@ import {
   defineService,
   defineSession,
   defineTable,
+  defineWorkflow,
   type Node,
   serviceError,
 } from "../../../mod.ts";
@@ -245,6 +246,20 @@ scenario(
     assert.deepEqual(runs, ["slow", "outage"]);
   },
 );
+
+scenario("a run whose step's answer is gone is stuck, and undoes nothing", once, async (sim) => {
+  const { cluster: { node }, runs } = await start(sim);
+  const order = defineWorkflow("order", { version: 1, shards: 1, input: z.null() });
+  node.host(order, async (_, run) => {
+    await run.step("reserve", () => {}, { undo: () => void runs.push("undo") });
+    await run.step(
+      "pay",
+      ({ idempotencyKey }) => node.client(bank).pay("outage", { idempotencyKey }),
+    );
+  });
+  await assert.rejects(node.workflow(order, "7").execute(null), { code: "run_stuck" });
+  assert.deepEqual(runs, ["outage"]);
+});
 
 scenario("a key holds for a call that has changed nothing", once, async (sim) => {
   const { node } = await Cluster.start(sim, "a");
