@@ -276,6 +276,8 @@ export interface PeerLink {
   hasWaiters?(priority: Priority): boolean;
   /** Returns the gate that lets only as many calls of a priority pass as the link can carry. */
   gate?(priority: Priority): CallGate;
+  /** Like `gate`, for answers. */
+  answerGate?(priority: Priority): CallGate;
   /** True while the link is at its limit of outgoing streams. Further ones are rejected. */
   readonly crowded: boolean;
   /**

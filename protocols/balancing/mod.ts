@@ -3,6 +3,7 @@
  * @module
  */
 export * from "./breaker.ts";
+export * from "./call_window.ts";
 export * from "./cost.ts";
 export * from "./latency.ts";
 export * from "./quantile.ts";

@@ -61,23 +61,24 @@ export function writeControl(
 
 /**
  * Queues a ping or a pong.
- * @param unheard for a ping: tells the peer that this side receives nothing from it.
+ * @param extra in a ping, 1 if this side receives nothing from the peer. In a pong, for how long this
+ * side has been behind, in units of 10 ms.
  */
 export function writePing(
   lane: OutputLane,
   version: number,
   type: number,
   id: number,
-  unheard: boolean,
+  extra: number,
   clockMs?: number,
 ): void {
-  let size = unheard ? 5 : 4;
+  let size = extra > 0 ? 5 : 4;
   if (clockMs !== undefined) size = pingClockAt + 8;
   lane.reserve(headerBytes + size);
   writeHeader(lane.buffer, lane.length, version, type, size);
   writeU32(lane.buffer, lane.length + headerBytes, id);
   const start = lane.length + headerBytes;
-  if (size > 4) lane.buffer[start + 4] = unheard ? 1 : 0;
+  if (size > 4) lane.buffer[start + 4] = extra;
   if (clockMs !== undefined) {
     const view = new DataView(lane.buffer.buffer, lane.buffer.byteOffset);
     view.setFloat64(start + pingClockAt, clockMs);

@@ -56,6 +56,7 @@ import {
   type Refusal,
   TypeCounters,
 } from "./types.ts";
+import { normalLane } from "../frame/prefix.ts";
 import { LowPriorityWindow } from "./pacing.ts";
 import { MessageValidator } from "./validation.ts";
 import { Violation } from "./violation.ts";
@@ -68,6 +69,10 @@ const firstMessageType = 0x0100;
 const linkOnlyCodes: ReadonlySet<string> = new Set(["superseded", "recycled", "idle"]);
 // The limit on queued pongs, against a peer that pings but does not read.
 const maxQueuedPongs = 16;
+/** The ids of pings behind calls are from here to twice as much, apart from those of other pings. */
+const firstCallPingId = 2 ** 30;
+/** The unit of the busy time in their pongs, in ms. */
+const busyUnitMs = 10;
 const maxAckBytes = 1024;
 
 /** One end of a link. See {@linkcode LinkOptions}, {@linkcode LinkHandler}. */
@@ -105,6 +110,7 @@ export class LinkMachine<Owner = undefined> {
   #peerClockMs: number | undefined;
   #deadlineExtended = false;
   readonly #slowdown: (() => number) | undefined;
+  readonly #busyMs: LinkOptions["busyMs"];
   #nowMs: number;
   #reading = false;
   #queuedPongs = 0;
@@ -128,6 +134,7 @@ export class LinkMachine<Owner = undefined> {
     this.#limits = limits;
     this.#handler = handler;
     this.#slowdown = options.slowdown;
+    this.#busyMs = options.busyMs;
     this.counters = this.#counters = {
       messagesSent: 0,
       messagesReceived: 0,
@@ -280,7 +287,7 @@ export class LinkMachine<Owner = undefined> {
     // Reported only after parsing, so that a pong among the bytes is taken into account.
     if (revived && !this.#isClosed()) this.#reportHealth();
     if (!this.#isClosed() && this.#liveness?.probe(nowMs)) {
-      this.#sendPing("link.ping", this.#liveness.pingId);
+      this.#sendPing(this.#liveness.pingId);
     }
     if (this.#state === "up") this.#renegotiation?.tick(nowMs);
     this.#checkOutput();
@@ -307,6 +314,16 @@ export class LinkMachine<Owner = undefined> {
   /** The bytes of low priority that may be in flight; undefined unless they are paced. */
   get lowWindowBytes(): number | undefined {
     return this.#lowWindow?.bytes;
+  }
+
+  /** Sends a ping behind the queued messages of normal priority. @param id below 2^30. */
+  pingBehindCalls(id: number): void {
+    if (this.#state !== "up") return;
+    const lane = this.#writer.lanes[normalLane]!;
+    const clockMs = this.#sharesClock ? this.#nowMs : undefined;
+    const unheard = Number(this.#liveness!.silent);
+    const type = messageTypes["link.ping"];
+    writePing(lane, this.#version, type, firstCallPingId + id, unheard, clockMs);
   }
 
   /** Makes a dormant link ping at once, and at the normal interval for a while. */
@@ -525,15 +542,17 @@ export class LinkMachine<Owner = undefined> {
       case messageTypes["link.ping"]:
         needPayload("ping", start + 4, end);
         this.#peerClockMs = readPingClock(bytes, start, end);
-        if (this.#queuedPongs++ < maxQueuedPongs) {
-          this.#sendPing("link.pong", readU32(bytes, start));
-        }
+        if (this.#queuedPongs++ < maxQueuedPongs) this.#sendPong(readU32(bytes, start));
         this.#liveness!.unheard = end > start + 4 && bytes[start + 4] === 1;
         return this.#reportHealth();
       case messageTypes["link.pong"]: {
         needPayload("pong", start + 4, end);
         this.#peerClockMs = readPingClock(bytes, start, end);
         const id = readU32(bytes, start);
+        if (followsCalls(id)) {
+          const busyMs = end > start + 4 ? busyUnitMs * bytes[start + 4]! : 0;
+          return this.#handler.callsRead?.(id - firstCallPingId, busyMs);
+        }
         this.#lowWindow?.answered(id);
         this.#pingForWindow();
         const tookMs = this.#liveness!.pong(id, this.#nowMs);
@@ -612,7 +631,7 @@ export class LinkMachine<Owner = undefined> {
     if (this.#state === "draining" && live.silent && this.streams.size === 0) {
       // Only the peer's goodbye is missing.
       this.#closeUnhealthy("the peer did not acknowledge the goodbye");
-    } else if (shouldPing) this.#sendPing("link.ping", live.pingId, live.silent);
+    } else if (shouldPing) this.#sendPing(live.pingId, live.silent);
   }
 
   #checkAnswered(tookMs: number): void {
@@ -635,16 +654,24 @@ export class LinkMachine<Owner = undefined> {
   }
 
   /** @param unheard tells the peer that nothing has been received from it for a long time. */
-  #sendPing(name: "link.ping" | "link.pong", id: number, unheard = false): void {
+  #sendPing(id: number, unheard = false): void {
     const clockMs = this.#sharesClock ? this.#nowMs : undefined;
-    writePing(this.#writer.control, this.#version, messageTypes[name], id, unheard, clockMs);
-    if (name === "link.ping") this.#lowWindow?.pinged(id);
+    const type = messageTypes["link.ping"];
+    writePing(this.#writer.control, this.#version, type, id, Number(unheard), clockMs);
+    this.#lowWindow?.pinged(id);
+  }
+
+  #sendPong(id: number): void {
+    const clockMs = this.#sharesClock ? this.#nowMs : undefined;
+    const busyMs = followsCalls(id) ? this.#busyMs?.() ?? 0 : 0;
+    const busy = Math.min(255, Math.floor(busyMs / busyUnitMs));
+    writePing(this.#writer.control, this.#version, messageTypes["link.pong"], id, busy, clockMs);
   }
 
   #pingForWindow(): void {
     const id = this.#lowWindow?.duePing();
     if (id === undefined || this.#isClosed()) return;
-    this.#sendPing("link.ping", id, this.#liveness!.silent);
+    this.#sendPing(id, this.#liveness!.silent);
   }
 
   #sendRefuse(code: string, message: string, generation?: number): void {
@@ -761,4 +788,8 @@ export class LinkMachine<Owner = undefined> {
     this.streams.close(reason);
     this.#handler.closed(reason);
   }
+}
+
+function followsCalls(pingId: number): boolean {
+  return pingId >= firstCallPingId && pingId < 2 * firstCallPingId;
 }

@@ -270,6 +270,8 @@ export interface LinkOptions {
    * checks, and the time after which a silent link is closed. Default: always 1.
    */
   slowdown?(): number;
+  /** Returns for how long this process has been behind, in ms, for the pongs that pace calls. */
+  readonly busyMs?: (() => number) | undefined;
   /**
    * Returns the time in ms. If given, output of low priority is paced by round trips, so that
    * other output does not wait behind it in the buffers of sockets and relays.
@@ -340,6 +342,8 @@ export interface LinkHandler<Owner = undefined> {
   health(status: HealthStatus, reason?: string): void;
   /** Reports a check's round-trip time in ms, or undefined if it timed out. */
   checked?(tookMs: number | undefined): void;
+  /** The peer has answered `LinkMachine.pingBehindCalls`, and has been behind for `busyMs`. */
+  callsRead?(id: number, busyMs: number): void;
   /**
    * The peer sent a goodbye. The link is draining: finish in-flight exchanges and open no new ones.
    */

@@ -9,7 +9,12 @@
  * own call. The link periodically yields to the event loop, so that endless local traffic does not
  * starve other work. No policy applies, because policies govern only what other nodes send.
  */
-import { type MessageFields, noFields, type ResetCode } from "@mycnet/protocols/frame";
+import {
+  type MessageFields,
+  noFields,
+  type Priority,
+  type ResetCode,
+} from "@mycnet/protocols/frame";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import { defaultLimits } from "@mycnet/protocols/link";
 import {
@@ -19,6 +24,7 @@ import {
   protocolVersion,
 } from "@mycnet/protocols/negotiation";
 import {
+  type CallGate,
   copyOf,
   errorFields,
   type Exchange,
@@ -34,6 +40,7 @@ import {
 } from "../../../core/mod.ts";
 import { IntrusiveSet, type IntrusiveSetMember } from "../../shared/collections/intrusive_set.ts";
 import type { NodePeersSetup } from "./config.ts";
+import { LinkGates } from "./links/link_gates.ts";
 
 const { outputHighWaterBytes, maxOutputBytes, streamWindowBytes } = defaultLimits;
 /** The limit on in-flight requests. Their handlers have lower limits of their own. */
@@ -42,6 +49,13 @@ const maxExchanges = 65_536;
 const messageBytes = 64;
 /** The number of microtask passes after which the link yields to the event loop. */
 const passesInARow = 1000;
+/**
+ * A ping of the gates takes as long as this many reads of a socket. A peer's calls arrive one read per
+ * turn of the event loop, so local calls would crowd them out, and replication too, by making turns long.
+ */
+const readsPerPing = 8;
+/** Nothing waits to be written. */
+const emptyLane = { position: 0, taken: 0 };
 
 interface SelfLinkSetup {
   readonly host: Pick<Host, "log" | "barrier" | "wallTime" | "now" | "after">;
@@ -106,6 +120,7 @@ export class SelfLink implements PeerLink {
   readonly tags = {};
   readonly #setup: SelfLinkSetup;
   readonly #since: number;
+  readonly #gates: LinkGates;
   readonly #exchanges = new IntrusiveSet<End>();
   /** The queued callbacks. One pass runs all of them. */
   #due: (() => void)[] = [];
@@ -122,6 +137,26 @@ export class SelfLink implements PeerLink {
   constructor(setup: SelfLinkSetup) {
     this.#setup = setup;
     this.#since = setup.host.wallTime();
+    this.#gates = new LinkGates(setup.host, {
+      lane: () => emptyLane,
+      isFull: () => false,
+      isUsable: () => this.usable,
+      exchanges: () => this.#exchanges.size,
+      ping: (id) => void this.#ping(id),
+    }, 0);
+  }
+
+  gate(priority: Priority): CallGate {
+    return this.#gates.forCalls(priority);
+  }
+
+  async #ping(id: number): Promise<void> {
+    // The runtime polls the sockets before each timer. Barriers would keep it from doing so.
+    for (let read = 0; read < readsPerPing; read++) {
+      await new Promise<void>((resolve) => this.#setup.host.after(0, resolve));
+    }
+    // With no network in between, all of the delay is this process's own.
+    this.#gates.answered(id, Infinity);
   }
 
   get peer(): NodeDescription {
@@ -208,6 +243,7 @@ export class SelfLink implements PeerLink {
   /** Ends all open exchanges, and rejects further messages. */
   close(message: string): void {
     this.#closed = true;
+    this.#gates[Symbol.dispose]();
     const reason = { code: "link_lost", message, sent: true } as const;
     for (const near of this.#exchanges) {
       near.finish((it) => it.closed(reason));

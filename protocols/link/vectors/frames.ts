@@ -140,7 +140,7 @@ export function write(said: FrameContents): Uint8Array {
     }
     case "link.ping":
     case "link.pong":
-      writePing(lane, version, type, given.id as number, false);
+      writePing(lane, version, type, given.id as number, 0);
       break;
     case "link.ack":
     case "link.join":

@@ -3,8 +3,8 @@
  *
  * In that queue a call can be neither refused nor overtaken by a newer one, so at a lasting surplus
  * each would arrive too late. Once the calls and answers of one priority have stood there for a
- * while, further ones wait here instead (`plugins/shared/calls/wait_queue.ts`). Only this node's own
- * queue counts: a round trip may be long or vary for reasons other than load.
+ * while, further ones wait here instead (`plugins/shared/calls/wait_queue.ts`). They also wait
+ * while a busy peer has too many unread ones (link_gates.ts).
  */
 import { type CallGate, Deadlines, type GatedCall, type Host } from "../../../../core/mod.ts";
 import { WaitQueue } from "../../../shared/calls/wait_queue.ts";
@@ -27,10 +27,12 @@ const maxHeldBytes = 32 * 1024 * 1024;
 export interface GatedLink {
   /** The bytes that were ever queued in the lane of the gate's priority, and those that have left. */
   readonly lane: { readonly position: number; readonly taken: number };
-  /** True while the link takes nothing more, of any kind. */
+  /** True while the link or its peer takes nothing more. */
   isFull(): boolean;
   /** False once the link is silent or is ending. That is not for calls to wait out here. */
   isUsable(): boolean;
+  /** Is told of each call that has passed. */
+  sent?(): void;
 }
 
 /** Some calls in the lane, and the position at which the last of them ends. */
@@ -88,6 +90,7 @@ export class LinkCallGate implements CallGate, Disposable {
     // Queuing the call may have written it already.
     if (this.#unsentBytes >= maxUnsentBytes) this.#forgetWritten();
     if (this.#unsentBytes >= maxUnsentBytes) this.#behindSinceMs ??= this.#host.now();
+    this.#link.sent?.();
   }
 
   wait(call: GatedCall): Disposable {

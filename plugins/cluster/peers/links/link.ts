@@ -28,6 +28,7 @@ import type { Hello, NegotiatedProfile } from "@mycnet/protocols/negotiation";
 import {
   backgroundSlackMs,
   CachedClock,
+  type CallGate,
   type Connection,
   errorFields,
   type ExchangeHandlers,
@@ -48,7 +49,7 @@ import { InputBudget } from "../../../shared/network/input_budget.ts";
 import type { SpreadingLink } from "../../../shared/network/spreading_link.ts";
 import { isBackground, isGossip } from "./background.ts";
 import { isFullFor } from "../../../shared/network/link_room.ts";
-import { LinkCallGate } from "./call_gate.ts";
+import { LinkGates } from "./link_gates.ts";
 import { type CompressionCounters, compressionOf, type LinkCompressor } from "./compression.ts";
 import { type ExchangeLink, kept, LinkExchange, translate } from "./exchange.ts";
 import { offeredCapabilities, signerOf } from "./features.ts";
@@ -106,6 +107,8 @@ export interface LinkSetup extends ReceiverSetup {
   readonly batch?: Partial<Batch>;
   /** Divides CPU time among the peers' input. Default: a budget for this link alone. */
   readonly budget?: InputBudget;
+  /** Returns for how long this process has been behind, in ms. */
+  readonly busyMs?: () => number;
   readonly events: LinkEvents;
 }
 
@@ -163,8 +166,8 @@ export class Link implements ExchangeLink {
   readonly #intake: Intake;
   readonly #resolveGone: () => void;
   #compression: LinkCompressor | undefined;
-  /** Each is created by the first call of its priority. */
-  readonly #gates = new Map<Priority, LinkCallGate>();
+  /** Created by the first call. */
+  #gates: LinkGates | undefined;
   #isWan = false;
   readonly #hasCertificate: boolean;
   #policyListener: Disposable | undefined;
@@ -224,6 +227,7 @@ export class Link implements ExchangeLink {
       }),
       enough: () => this.#intake.enough(),
       slowdown: () => slowdownOf(host),
+      busyMs: setup.busyMs,
       skipsCancelled: true,
       isBackground,
     };
@@ -236,7 +240,7 @@ export class Link implements ExchangeLink {
       host,
       batch: setup.batch,
       took: () => {
-        this.#reviewGates();
+        this.#gates?.review();
         this.#writeWaiters.made();
         for (const waiters of this.#laneWaiters.values()) waiters.made();
       },
@@ -312,18 +316,25 @@ export class Link implements ExchangeLink {
     return this.streams.crowded;
   }
 
-  gate(priority: Priority): LinkCallGate {
-    return this.#gates.get(priority) ?? this.#addGate(priority);
+  gate(priority: Priority): CallGate {
+    return (this.#gates ??= this.#newGates()).forCalls(priority);
   }
 
-  #addGate(priority: Priority): LinkCallGate {
-    const gate = new LinkCallGate(this.#host, {
-      lane: this.streams.lane(priority),
-      isFull: () => isFullFor(this, priority),
+  answerGate(priority: Priority): CallGate {
+    return (this.#gates ??= this.#newGates()).forAnswers(priority);
+  }
+
+  #newGates(): LinkGates {
+    return new LinkGates(this.#host, {
+      lane: (priority) => this.streams.lane(priority),
+      isFull: (priority) => isFullFor(this, priority),
       isUsable: () => this.usable,
-    });
-    this.#gates.set(priority, gate);
-    return gate;
+      exchanges: () => this.streams.size,
+      ping: (id) => {
+        this.#machine.pingBehindCalls(id);
+        this.wrote();
+      },
+    }, this.roundTripMs);
   }
 
   get catchingUp(): PeerLink["catchingUp"] {
@@ -456,7 +467,7 @@ export class Link implements ExchangeLink {
       const wasUp = this.#machine.state === "up";
       this.#machine.goodbye(code, message, this.#host.now(), limited);
       if (wasUp) this.#events.draining(this, code, message, "us");
-      this.#reviewGates();
+      this.#gates?.review();
       this.#scheduleOutputAndTimer();
     }
     return this.gone;
@@ -612,11 +623,12 @@ export class Link implements ExchangeLink {
 
   healthChanged(): void {
     this.#events.health(this);
-    if (!this.usable) this.#reviewGates();
+    if (!this.usable) this.#gates?.review();
   }
 
-  #reviewGates(): void {
-    for (const gate of this.#gates.values()) gate.review();
+  /** The peer has read the calls before a ping of the gates. */
+  callsRead(id: number, busyMs: number): void {
+    this.#gates?.answered(id, busyMs);
   }
 
   /** See {@linkcode LinkEvents}. */
@@ -624,6 +636,7 @@ export class Link implements ExchangeLink {
     if (tookMs !== undefined) this.#compression?.measured(tookMs);
     if (this.#isWan && tookMs !== undefined) this.#writer.measuredWan(tookMs);
     this.#events.checked(this, tookMs);
+    this.#gates?.review();
   }
 
   /** The peer said goodbye. */
@@ -631,7 +644,7 @@ export class Link implements ExchangeLink {
     if (this.goodbyeSaid !== undefined) return;
     this.goodbyeSaid = { code, by: "peer" };
     this.#events.draining(this, code, message, "peer");
-    this.#reviewGates();
+    this.#gates?.review();
   }
 
   /** Handles the closing of the machine. */
@@ -646,7 +659,7 @@ export class Link implements ExchangeLink {
       waiters.close(`the link closed: ${reason.message}`);
     }
     this.#events.down(this, reason);
-    for (const gate of this.#gates.values()) gate[Symbol.dispose]();
+    this.#gates?.[Symbol.dispose]();
     // Remaining output (a goodbye or a refusal) is still sent, if the peer reads it in time.
     this.#closeTimer = this.#host.after(closeTimeoutMs, () => this.connection.destroy());
     this.#writer.finish();

@@ -41,6 +41,7 @@ interface ReceivingLink extends ExchangeLink {
   acked(payload: Uint8Array): void;
   healthChanged(): void;
   checked(tookMs: number | undefined): void;
+  callsRead(id: number, busyMs: number): void;
   parting(code: string, message: string): void;
   down(reason: LinkCloseReason): void;
   destroy(message: string): Promise<void>;
@@ -257,6 +258,10 @@ export class Receiver implements LinkHandler<LinkExchange> {
 
   checked(tookMs: number | undefined): void {
     this.#link.checked(tookMs);
+  }
+
+  callsRead(id: number, busyMs: number): void {
+    this.#link.callsRead(id, busyMs);
   }
 
   goodbye(code: string, message: string): void {

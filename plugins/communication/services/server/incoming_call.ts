@@ -24,7 +24,7 @@ export const nothing = new Uint8Array(0);
 export type ServerExchange =
   & Pick<IncomingExchange, "respond" | "fail" | "item" | "grant">
   & {
-    readonly link?: Pick<PeerLink, "full" | "hasRoom" | "writable" | "gate">;
+    readonly link?: Pick<PeerLink, "full" | "hasRoom" | "writable" | "answerGate">;
     /** True if the handler's result is recorded even if the caller cancels. */
     readonly keeps?: boolean;
     /**

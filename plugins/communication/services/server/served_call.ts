@@ -482,7 +482,7 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     // complete one.
     if (this.#aborted !== undefined && !this.#exchange.keeps) return this.threw(this.#aborted);
     const { link } = this.#exchange;
-    const gate = this.priority === "critical" ? undefined : link?.gate?.(this.priority);
+    const gate = this.priority === "critical" ? undefined : link?.answerGate?.(this.priority);
     if (gate?.isOpen === false && this.#isRead) return this.#respondInTurn(gate, body);
     if (link?.full && !link.hasRoom?.(this.priority)) {
       // Wait, or a burst of large responses would overflow the link's buffer.
