@@ -70,8 +70,8 @@ export async function planUpdate(
     : session.state;
   const after = encodeState(updated);
   if (sameBytes(before, after)) {
-    if (!isCopyOf(session.state, result)) return undefined;
-    return { key, reason: "update returned a copy; change the state in place instead" };
+    if (!looksLikeState(session.state, result)) return undefined;
+    return { key, reason: "update returned a copy or changes; change the state in place instead" };
   }
   const unknownAfter = await unknownFieldsOf(schema, session.state);
   const matchesSchema = unknownAfter?.size === 0;
@@ -86,7 +86,10 @@ export async function planUpdate(
     .catch((error) => ({ key, reason: textOf(error) }));
 }
 
-function isCopyOf(state: unknown, result: unknown): boolean {
+/** True if a result has all fields of the state, or only fields of the state. */
+function looksLikeState(state: unknown, result: unknown): boolean {
   if (result === state || !isPlain(state) || !isPlain(result)) return false;
+  const fields = Object.keys(result);
+  if (fields.length > 0 && fields.every((it) => it in state)) return true;
   return Object.keys(state).every((it) => it in result);
 }
