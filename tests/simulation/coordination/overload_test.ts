@@ -87,3 +87,14 @@ scenario(
     assert.deepEqual(new Set(await Promise.all(outcomes)), new Set(["answered"]));
   },
 );
+
+scenario("an outage makes no surplus of the writes that have waited for it", once, async (sim) => {
+  const delay = { kind: "constant", ms: 150 } as const;
+  const { store } = await start(sim, { bytesPerSecond: 2_000_000, delay });
+  const outcomes = await offer(sim, 40, 10, (at) => {
+    if (at === 80) sim.partition(["worker"], ["a"]);
+    if (at === 260) sim.heal();
+    return store.set(`${at % 4}`, sim.random.bytes(10_000));
+  });
+  assert.deepEqual(outcomes, { answered: 400 });
+});

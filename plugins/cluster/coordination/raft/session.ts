@@ -45,6 +45,8 @@ const targetBatchBytes = 56 * 1024;
  * waits behind them, in sockets and in the log.
  */
 const windowMs = 1000;
+/** A longer time without an answer to a write is not for lack of capacity, in ms. */
+const silenceMs = 2 * windowMs;
 const minWindowBytes = 2 * targetBatchBytes;
 const maxWindowBytes = 1 << 20;
 /** So many of a session's unanswered sequence numbers are kept for locks. */
@@ -123,6 +125,8 @@ export class Session extends LocalLease {
   /** The bytes of answered writes, which fade within `windowMs`, as of `#answeredAtMs`. */
   #answeredBytes = 0;
   #answeredAtMs = 0;
+  /** When writes were last answered after a silence. */
+  #resumedAtMs = 0;
 
   constructor(
     host: Host,
@@ -222,7 +226,8 @@ export class Session extends LocalLease {
   /** Refuses a surplus. An election or an outage is none, so its commits may use all their time. */
   #refuse(lane: Lane, commit: Commit): void {
     const { wait, transaction, kind } = commit;
-    if (kind !== "store" || !this.#group.isServing(wait)) {
+    const isSurplus = wait.sinceMs >= this.#resumedAtMs && this.#group.isServing(wait);
+    if (kind !== "store" || !isSurplus) {
       if (wait.untilMs - this.host.now() >= 1) this.#enqueue(lane, commit);
       return;
     }
@@ -278,8 +283,10 @@ export class Session extends LocalLease {
     this.#batches.delete(batch);
     lane.bytes -= batch.bytes;
     if (lane === this.#writes) {
+      const nowMs = this.host.now();
+      if (nowMs - this.#answeredAtMs > silenceMs) this.#resumedAtMs = nowMs;
       this.#answeredBytes = this.#recentBytes() + batch.bytes;
-      this.#answeredAtMs = this.host.now();
+      this.#answeredAtMs = nowMs;
     }
     if (orphans.length > 0) this.end("the Raft group ended it");
     for (const commit of orphans.filter(isAwaited)) {
