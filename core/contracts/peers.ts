@@ -270,6 +270,8 @@ export interface PeerLink {
   readonly full: boolean;
   /** True while little of a priority is queued. The link then takes more of it, even if it is full. */
   hasRoom?(priority: Priority): boolean;
+  /** Like `hasRoom`, for one-way messages. Requests and answers cannot take their share. */
+  takesMessage?(priority: Priority): boolean;
   /** The bytes of low priority that may be in flight. Further ones wait in the send queue. */
   readonly lowWindowBytes?: number | undefined;
   /** True while senders wait for room for a priority. */
@@ -307,7 +309,7 @@ export interface PeerLink {
    * Resolves when the send queue has room. Rejects if the link closes or the signal aborts.
    * @param heldBytes memory that the caller holds while waiting, e.g. a response. If the total of
    * all waiters exceeds the link's `maxOutputBytes`, this rejects with `overloaded`. Default 0.
-   * @param priority makes it wait for `hasRoom` instead.
+   * @param priority makes it wait for `takesMessage` instead.
    */
   writable(signal?: AbortSignal, heldBytes?: number, priority?: Priority): Promise<void>;
   /** Sends a delivery acknowledgement. It is dropped if the link is closed; delivery repeats it. */

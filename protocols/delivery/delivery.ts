@@ -665,7 +665,7 @@ export class SendChannel<T> {
 
   /** Postpones the retransmission timer, because the messages are still queued locally. */
   postpone(nowMs: number): void {
-    if (this.#base < this.#next) this.#arm(nowMs);
+    if (this.nextTimerMs !== undefined) this.#arm(nowMs);
   }
 
   /** Reports a failure to connect, which counts as a failed retry. */

@@ -7,16 +7,16 @@
 import type { Priority } from "@mycnet/protocols/frame";
 import type { PeerLink } from "../../../core/mod.ts";
 
-type Link = Pick<PeerLink, "full" | "hasRoom" | "hasWaiters">;
+type Link = Pick<PeerLink, "full" | "hasRoom" | "takesMessage" | "hasWaiters">;
 
 /** True if a sender that can wait may go on. Otherwise it awaits `writable` with its priority. */
 export function hasRoom(link: Link, priority: Priority = "normal"): boolean {
-  return link.hasRoom?.(priority) ?? !link.full;
+  return link.takesMessage?.(priority) ?? !link.full;
 }
 
 /** True if the link is full, and not only with output of other priorities. */
 export function isFullFor(link: Link, priority: Priority = "normal"): boolean {
-  return link.full && !hasRoom(link, priority);
+  return link.full && !link.hasRoom?.(priority);
 }
 
 /** True if a message that may not wait is sent. It must not overtake those that do wait. */

@@ -11,7 +11,11 @@ const once = { seeds: 1, stopNodes: false };
 const bytes = z.instanceof(Uint8Array);
 const meter = defineService("meter", {
   version: 1,
-  methods: { read: { input: z.void(), output: z.int() } },
+  methods: {
+    read: { input: z.void(), output: z.int() },
+    dump: { input: z.void(), output: bytes },
+    count: { input: z.void(), stream: z.int() },
+  },
 });
 const note = defineMessage("custom.note", bytes);
 const question = defineMessage("custom.question", bytes, z.int());
@@ -24,7 +28,13 @@ async function start(sim: Simulation, network: Partial<LinkConditions>) {
     "worker",
     simulatedNode({ node: { type: "rhizomorph" }, plugins }),
   );
-  host.serve(meter, { read: () => 21 });
+  host.serve(meter, {
+    read: () => 21,
+    dump: () => sim.random.bytes(20_000),
+    async *count() {
+      for (let at = 0; at < 10; at++) yield at;
+    },
+  });
   await worker.client(meter).read();
   sim.link("worker", "a", network);
   const values = valuesFor(sim, network);
@@ -94,3 +104,20 @@ for (const [name, network] of Object.entries(networks)) {
     await checkCapacity(sim, () => worker.request("a", question, nextValue()));
   });
 }
+
+scenario("answers that fill a link hold up no message and no stream", once, async (sim) => {
+  const { host, worker } = await start(sim, { bytesPerSecond: 1_250_000 });
+  let arrivals = 0;
+  worker.handle(note, () => void arrivals++);
+  let isOver = false;
+  const callers = Array.from({ length: 32 }, async () => {
+    while (!isOver) await worker.client(meter).dump();
+  });
+  await sim.run(1000);
+  const senders = (["best-effort", "high", "guaranteed"] as const).map((reliability) =>
+    host.send("worker", note, new Uint8Array(1), { reliability })
+  );
+  const streaming = Array.fromAsync(worker.client(meter).count(), () => arrivals++);
+  await sim.until(() => arrivals === 13, 3000).finally(() => isOver = true);
+  await Promise.all([...callers, ...senders, streaming]);
+});

@@ -304,6 +304,10 @@ export class Link implements ExchangeLink {
     return this.streams.hasRoom(priority);
   }
 
+  takesMessage(priority: Priority): boolean {
+    return this.streams.takesMessage(priority);
+  }
+
   get lowWindowBytes(): number | undefined {
     return this.#machine.lowWindowBytes;
   }
@@ -438,7 +442,7 @@ export class Link implements ExchangeLink {
 
   writable(signal?: AbortSignal, heldBytes?: number, priority?: Priority): Promise<void> {
     if (priority === undefined) return this.#writeWaiters.wait(signal, heldBytes);
-    const create = () => this.#writeWaiters.sibling(() => !this.hasRoom(priority));
+    const create = () => this.#writeWaiters.sibling(() => !this.takesMessage(priority));
     return this.#laneWaiters.getOrInsertComputed(priority, create).wait(signal, heldBytes);
   }
 
