@@ -57,7 +57,8 @@ export function sendInTurn<T>(gate: CallGate, node: string, request: GatedReques
 }
 
 function refusal(node: string): CallError {
-  const message = `the link to node "${node}" cannot carry all requests, so this one was not sent`;
+  const message =
+    `node "${node}" or the link to it cannot take all requests, so this one was not sent`;
   const remedy = "Make fewer or smaller requests. Give urgent ones a higher priority.";
   return new CallError("overloaded", message, { node, remedy });
 }

@@ -5,7 +5,7 @@ import type { CallPlan } from "./attempts.ts";
 /** The failure of a call that has waited at a gate in vain. */
 export const gateRefusal: Failure = {
   code: "overloaded",
-  message: "the link to the node cannot carry all calls, so this one was not sent",
+  message: "the node or the link to it cannot take all calls, so this one was not sent",
   mayHaveRun: false,
   remedy: "Add nodes, or make fewer or smaller calls. Give urgent calls a higher priority.",
 };
