@@ -120,6 +120,7 @@ scenario("a misspelled field, a returned copy and a busy key are reported", once
   await users.importMany([...many(49), { key: "old", state: { team: "red", n: 0, retired: 1 } }]);
   await assert.rejects(users.updateMany(red, (it) => it.taem = "blue"), /50 failed.*"taem"/);
   await assert.rejects(users.updateMany(red, (it) => ({ ...it, n: 1 })), /50 failed.*in place/);
+  await assert.rejects(users.updateMany(red, (it) => ({ n: it.n + 1 })), /50 failed.*in place/);
   node.session(user, "acme/0").move("", { timeout: "200s" }).catch(() => {});
   await sim.run(100);
   await assert.rejects(users.updateMany(red, (it) => it.n++), /changed 49 .*held by a handler/);
