@@ -5,8 +5,8 @@
  * buffers, where nobody can refuse them, and Raft, replication and answers wait behind them.
  *
  * A ping that follows some calls is answered when they have been read. Its pong says for how long
- * the peer has been behind with its work. Only that much of the ping's delay counts, so an idle peer
- * is never limited, whatever the network does. The limit then follows the rate of reading, as in TCP
+ * the peer has been behind with its work. Only that and this side's own such time can explain the
+ * ping's delay as load, so idle nodes are never limited, whatever the network does. The limit then follows the rate of reading, as in TCP
  * Vegas (Brakmo, O'Malley and Peterson, 1994).
  */
 
@@ -22,6 +22,12 @@ const maxPings = 8;
 const repeatPingMs = 1000;
 /** The limit ends when it has held back no call for this long, in ms. */
 const liftMs = 2000;
+/**
+ * A delay that stays this steady for this long at the smallest window is not caused by the calls, but
+ * by the path or by other work, in ms.
+ */
+const steadyMs = targetDelayMs / 2;
+const steadyForMs = 500;
 /** Ids start over here. */
 const maxPingId = 2 ** 30;
 
@@ -41,13 +47,16 @@ export class CallWindow {
   #sent = 0;
   #read = 0;
   #latest: SentPing = { id: 0, sentMs: -Infinity, position: 0, unread: 0 };
-  #minRoundTripMs: number;
+  /** The round trip without a queue of calls. */
+  #baseMs: number;
+  /** The current run of late pongs at the smallest window, with the first one's round trip. */
+  #lateRun: { readonly sinceMs: number; readonly tookMs: number } | undefined;
   #shrunkMs = -Infinity;
   #fullMs = -Infinity;
 
   /** Starts without a limit. `roundTripMs` is that of the path, as far as it is known. */
   constructor(roundTripMs: number = Infinity) {
-    this.#minRoundTripMs = roundTripMs;
+    this.#baseMs = roundTripMs;
   }
 
   /** The most unread calls, or Infinity. */
@@ -74,24 +83,38 @@ export class CallWindow {
     return id;
   }
 
-  /** Handles a pong, whose sender has been behind for `busyMs`. Unknown ids are ignored. */
+  /** Handles a pong, of whose delay the two processes explain at most `busyMs`. Unknown ids are ignored. */
   answered(id: number, busyMs: number, nowMs: number): void {
     const index = this.#pings.findIndex((it) => it.id === id);
     if (index < 0) return;
     const { sentMs, position, unread } = this.#pings.splice(0, index + 1)[index]!;
     if (this.isFull) this.#fullMs = nowMs;
     this.#read = position;
-    this.#minRoundTripMs = Math.min(this.#minRoundTripMs, nowMs - sentMs);
-    const delayMs = Math.min(busyMs, nowMs - sentMs - this.#minRoundTripMs);
-    const scale = (this.#minRoundTripMs + targetDelayMs) / (this.#minRoundTripMs + delayMs);
+    const tookMs = nowMs - sentMs;
+    this.#baseMs = Math.min(this.#baseMs, tookMs);
+    const delayMs = Math.min(busyMs, tookMs - this.#baseMs);
+    const scale = (this.#baseMs + targetDelayMs) / (this.#baseMs + delayMs);
     if (delayMs <= targetDelayMs) {
-      const grown = Math.min(unread, this.#limit) * (delayMs === 0 ? 2 : Math.min(2, scale));
+      const hasNoQueue = delayMs < targetDelayMs / 4;
+      const grown = Math.min(unread, this.#limit) * (hasNoQueue ? 2 : Math.min(2, scale));
       this.#limit = nowMs - this.#fullMs >= liftMs ? Infinity : Math.max(this.#limit, grown);
+      this.#lateRun = undefined;
+    } else if (this.#limit === minWindow) {
+      this.#acceptSteadyDelay(tookMs, nowMs);
     } else if (sentMs >= this.#shrunkMs) {
       // The pings before the latest shrinking do not show its effect yet.
       const calls = this.#limit === Infinity ? (this.#sent - position) / 2 : this.#limit;
       this.#limit = Math.max(minWindow, calls * scale);
       this.#shrunkMs = this.#fullMs = nowMs;
+    }
+  }
+
+  #acceptSteadyDelay(tookMs: number, nowMs: number): void {
+    const run = this.#lateRun;
+    if (run === undefined || Math.abs(tookMs - run.tookMs) > steadyMs) {
+      this.#lateRun = { sinceMs: nowMs, tookMs };
+    } else if (nowMs - run.sinceMs >= Math.max(steadyForMs, 2.5 * tookMs)) {
+      this.#baseMs = Math.min(tookMs, run.tookMs);
     }
   }
 

@@ -7,6 +7,7 @@ class Path {
   roundTripMs = 1;
   /** In calls per ms. */
   readRate = 1;
+  otherBusyMs = 0;
   nowMs = 0;
   sent = 0;
   /** When the peer will have read all that was sent. */
@@ -44,7 +45,7 @@ class Path {
   #ping(): void {
     const id = this.window.duePing(this.nowMs);
     if (id === undefined) return;
-    const busyMs = this.#readMs - this.#idleMs;
+    const busyMs = this.#readMs - this.#idleMs + this.otherBusyMs;
     this.#pongs.push({ id, busyMs, atMs: this.#readMs + this.roundTripMs });
   }
 }
@@ -92,4 +93,13 @@ Deno.test("a dropped pong is made up for", () => {
   assert.equal(window.duePing(1500), id + 1);
   window.answered(id + 1, 0, 1501);
   assert.ok(!window.isFull);
+});
+
+Deno.test("a steady delay from a busy peer's other work limits calls only for a moment", () => {
+  const path = new Path();
+  path.readRate = 10;
+  path.run(1000, 1);
+  Object.assign(path, { roundTripMs: 300, otherBusyMs: Infinity });
+  path.run(6000, 1);
+  assert.equal(path.run(1000, 1), 1);
 });

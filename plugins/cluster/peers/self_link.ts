@@ -49,6 +49,11 @@ const maxExchanges = 65_536;
 const messageBytes = 64;
 /** The number of microtask passes after which the link yields to the event loop. */
 const passesInARow = 1000;
+/**
+ * A ping of the gates takes as long as this many reads of a socket. A peer's calls arrive one read per
+ * turn of the event loop, so local calls would crowd them out, and replication too, by making turns long.
+ */
+const readsPerPing = 8;
 /** Nothing waits to be written. */
 const emptyLane = { position: 0, taken: 0 };
 
@@ -137,14 +142,21 @@ export class SelfLink implements PeerLink {
       isFull: () => false,
       isUsable: () => this.usable,
       exchanges: () => this.#exchanges.size,
-      // Local calls must not make turns so long that the sockets go unread. The runtime polls them
-      // before each timer, and with no network in between, all of its delay is this process's own.
-      ping: (id) => void setup.host.after(0, () => this.#gates.answered(id, Infinity)),
+      ping: (id) => void this.#ping(id),
     }, 0);
   }
 
   gate(priority: Priority): CallGate {
     return this.#gates.forCalls(priority);
+  }
+
+  async #ping(id: number): Promise<void> {
+    // The runtime polls the sockets before each timer. Barriers would keep it from doing so.
+    for (let read = 0; read < readsPerPing; read++) {
+      await new Promise<void>((resolve) => this.#setup.host.after(0, resolve));
+    }
+    // With no network in between, all of the delay is this process's own.
+    this.#gates.answered(id, Infinity);
   }
 
   get peer(): NodeDescription {

@@ -2,18 +2,24 @@
 import type { Host, Timer } from "../../../core/mod.ts";
 
 const probeMs = 20;
-/** A process whose timer is later than this is behind, in ms. */
-const lateMs = 10;
+/**
+ * A process whose timer is later than this is behind, in ms. Such turns are long enough to matter,
+ * because a busy runtime polls its sockets in only one turn of 61.
+ */
+const lateMs = 3;
+/** It has caught up when this many timers in a row are on time. */
+const timelyProbes = 3;
 /** The timer stops when nobody has asked for this long, and the process has caught up, in ms. */
 const watchMs = 1000;
 
-/** The time since a timer last fired on time, with no input left waiting. */
+/** The time since timers last fired on time, with no input left waiting. */
 export class BusyTime implements Disposable {
   readonly #host: Pick<Host, "now" | "after">;
   readonly #hasWaitingInput: () => boolean;
   #timer: Timer | undefined;
   #askedMs = 0;
   #caughtUpMs = 0;
+  #timely = timelyProbes;
 
   constructor(host: Pick<Host, "now" | "after">, hasWaitingInput: () => boolean) {
     this.#host = host;
@@ -38,9 +44,10 @@ export class BusyTime implements Disposable {
     this.#timer = this.#host.after(probeMs, () => {
       const nowMs = this.#host.now();
       const isBehind = nowMs - sinceMs > probeMs + lateMs || this.#hasWaitingInput();
-      if (!isBehind) this.#caughtUpMs = nowMs;
+      this.#timely = isBehind ? 0 : this.#timely + 1;
+      if (this.#timely >= timelyProbes) this.#caughtUpMs = nowMs;
       this.#timer = undefined;
-      if (isBehind || nowMs - this.#askedMs < watchMs) this.#probe(nowMs);
+      if (this.#caughtUpMs < nowMs || nowMs - this.#askedMs < watchMs) this.#probe(nowMs);
     });
   }
 }

@@ -17,7 +17,7 @@ Deno.test("a process is busy while its timers are late or input waits", async ()
   lateMs = 30;
   assert.ok(await readAfter(3000) >= 2900);
   lateMs = 0;
-  assert.equal(await readAfter(100), 0);
+  assert.equal(await readAfter(200), 0);
   hasInput = true;
   assert.ok(await readAfter(500) >= 460);
   hasInput = false;
