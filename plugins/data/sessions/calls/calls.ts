@@ -106,16 +106,20 @@ export class Calls {
   async call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
     const term = this.#term;
     const { host } = this.#type;
-    const { key, chain } = context.sessionCall;
+    const { key, chain, permit } = context.sessionCall;
     const arrivedMs = host.now();
 
+    // With nothing to wait for, the handler starts at once, and so counts for the server's time slice.
     using lock = new KeyLock(host, term, context);
-    await lock.acquire();
-    await term.prefetch(key);
+    const locking = lock.acquire();
+    if (locking !== undefined) await locking;
+    const loading = term.prefetch(key);
+    if (loading !== undefined) await loading;
     this.#deleteIfExpired(key);
-    await lock.renewPermit();
+    if (permit !== undefined) await lock.renewPermit();
     // Handlers pause while the shard moves, but not nested ones: the move may await their parent.
-    if (chain.length === 0) await term.handlers.hold(method, context.deadline());
+    const moving = chain.length === 0 ? term.handlers.hold(method, context.deadline()) : undefined;
+    if (moving !== undefined) await moving;
     if (term.isOpen && this.#mustAwaitCommit(method, key)) await term.untilCommitted();
     this.#checkStillWanted(context);
     if (lock.wasBusy) this.#checkTimeLeft(method, context, arrivedMs);

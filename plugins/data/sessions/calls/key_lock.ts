@@ -25,21 +25,24 @@ export class KeyLock implements Disposable {
     this.#context = context;
   }
 
-  /** Waits for the lock. @throws `deadline_exceeded`, `overloaded`. */
-  async acquire(): Promise<void> {
+  /** Takes the lock. Returns a promise if it is busy. @throws `deadline_exceeded`, `overloaded`. */
+  acquire(): Promise<void> | undefined {
+    const turn = this.#term.locks.acquire(this.#context.sessionCall.key);
+    if (turn !== undefined) return this.#waitFor(turn);
+    this.#isHeld = true;
+  }
+
+  async #waitFor(turn: Promise<void>): Promise<void> {
     const { locks } = this.#term;
     const { key } = this.#context.sessionCall;
-    const turn = locks.acquire(key);
-    if (turn !== undefined) {
-      this.wasBusy = true;
-      await this.#term.beforeDeadline(turn, this.#context.deadline(), (waitMs) => {
-        turn.then(() => locks.release(key)); // A place in line cannot be given up.
-        const message = `the key was busy for ${waitMs} ms with an earlier call, a ` +
-          "timer or a transaction, so the handler did not run";
-        const remedy = "Keep slow work out of this key's handlers, or raise the timeout.";
-        return new CallError("deadline_exceeded", message, { remedy });
-      });
-    }
+    this.wasBusy = true;
+    await this.#term.beforeDeadline(turn, this.#context.deadline(), (waitMs) => {
+      turn.then(() => locks.release(key)); // A place in line cannot be given up.
+      const message = `the key was busy for ${waitMs} ms with an earlier call, a ` +
+        "timer or a transaction, so the handler did not run";
+      const remedy = "Keep slow work out of this key's handlers, or raise the timeout.";
+      return new CallError("deadline_exceeded", message, { remedy });
+    });
     this.#isHeld = true;
   }
 

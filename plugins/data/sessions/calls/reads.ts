@@ -28,7 +28,8 @@ export class Reads {
   async call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
     const term = this.#term;
     const { key, permit } = context.sessionCall;
-    await term.copy.prefetch(recordRow(key));
+    const loading = term.copy.prefetch(recordRow(key));
+    if (loading !== undefined) await loading;
     const undecided = this.#participant.outcomes.of(key);
     if (undecided !== undefined) {
       await term.beforeDeadline(undecided, context.deadline(), (waitMs) => {
