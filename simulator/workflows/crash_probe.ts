@@ -38,6 +38,8 @@ export class CrashProbe implements Probe {
   /** True from the crash until the restart. The dead host's pending microtasks must have no effect. */
   isDown = false;
   readonly #seed: number | string;
+  /** For each seed that a node has chosen, one that a crash does not change. */
+  readonly #runSeeds = new Map<string, string>();
   readonly #crashAt: number | undefined;
   #divergence: string | undefined;
 
@@ -48,9 +50,10 @@ export class CrashProbe implements Probe {
     this.values = new Map(values);
   }
 
-  seed(workflow: string, id: string): string {
+  seed(workflow: string, id: string, seed: string): string {
     const expired = this.runs.get(runLabel(workflow, id))?.record;
-    return hashOf(this.#seed, workflow, id, expired && isFinished(expired) ? expired.seed : "");
+    const earlier = expired && isFinished(expired) ? expired.seed : "";
+    return this.#runSeeds.getOrInsert(seed, hashOf(this.#seed, workflow, id, earlier));
   }
 
   now({ record }: BodyOwner, name: string, time: number): number {

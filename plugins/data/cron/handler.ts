@@ -12,6 +12,7 @@ import {
   retry,
   textOf,
 } from "../../../core/mod.ts";
+import { asStoredWork } from "../../shared/calls/stored_work.ts";
 import { errorLength } from "../../shared/coordination/cron_records.ts";
 import { endingMs } from "../../shared/coordination/ending.ts";
 import { isShortage, shortageRetryMs } from "../../shared/node/memory_shortage.ts";
@@ -95,7 +96,8 @@ async function outlastShortages(call: HandlerCall, signal: AbortSignal): Promise
     log,
   });
   await retry({ host, backoff, signal, shouldRetry }, async () => {
-    await inCleanContext(() => handler(newContext()));
+    const run = () => handler(newContext());
+    await inCleanContext(() => asStoredWork(() => ["cron", job, at], run));
   });
   // A handler that has its signal may have returned with only a part of its work done.
   if (hasReadSignal) signal.throwIfAborted();

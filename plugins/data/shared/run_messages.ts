@@ -22,6 +22,8 @@ export interface RunMessage {
       readonly version: number;
       readonly trace?: string | undefined;
       readonly requestId?: string | undefined;
+      /** The id of the stored work that has sent it, or else of the message, which is stored too. */
+      readonly source?: string | undefined;
     }
     | undefined;
   readonly signal?: {

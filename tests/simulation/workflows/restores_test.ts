@@ -1,7 +1,7 @@
 // After a restore of either side, a run sends its open jobs and children again.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineTable } from "../../../mod.ts";
+import { defineSession, defineTable } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
 import { flow, queueOf, sleep, test, workflowOf } from "./fixture.ts";
 
@@ -102,3 +102,76 @@ for (const [attempts, state] of [[3, "completed"], [1, "failed"]]) {
     if (state === "completed") assert.equal(await it.node.table(rows).count(), 20);
   });
 }
+
+const billing = workflowOf({}, "billing");
+const invoices = queueOf();
+const reminders = defineSession("reminders", {
+  version: 1,
+  shards: 1,
+  state: z.object({}),
+  methods: {
+    plan: { input: z.void(), output: z.void() },
+    bill: { input: z.void(), output: z.void() },
+  },
+});
+const bill = (from) => from.workflow(billing, "b").start(null).then(() => {});
+
+/** Each stores work that starts the run in 10 s or less. */
+const starters = {
+  "a job": (node) => {
+    node.work(invoices, () => bill(node));
+    return node.queue(invoices).add(null, { delay: "10s" });
+  },
+  "a job's transaction": (node) => {
+    node.work(invoices, () => node.transaction(bill));
+    return node.queue(invoices).add(null, { delay: "10s" });
+  },
+  "a step": (node) => {
+    node.host(
+      flow,
+      (_, run) => run.sleep("grace", "10s").then(() => run.step("s", () => bill(node))),
+    );
+    return node.workflow(flow, "r").start(null);
+  },
+  "a run's job": (node) => {
+    node.work(invoices, () => bill(node));
+    node.host(flow, (_, run) => run.sleep("grace", "10s").then(() => run.job("j", invoices, null)));
+    return node.workflow(flow, "r").start(null);
+  },
+  "a timer": (node) => {
+    node.host(reminders, {
+      create: () => ({}),
+      plan: (_, context) => context.setTimer("due", { method: "bill", after: "10s" }),
+      bill: (_, context) => context.workflow(billing, "b").start(null),
+    });
+    return node.session(reminders, "k").plan();
+  },
+};
+for (const [name, store] of Object.entries(starters)) {
+  test(`a run that ${name} starts again after a restore has the same keys`, async (it) => {
+    const keys = [];
+    it.node.host(billing, (_, run) => run.step("charge", (step) => keys.push(step.idempotencyKey)));
+    await store(it.node);
+    const restore = await backUp(it);
+    await it.sim.until(() => keys.length === 1, 30_000);
+    await restore();
+    await it.sim.until(() => keys.length === 2, 60_000);
+    assert.equal(keys[1], keys[0]);
+  });
+}
+
+test("a later job with the same id starts a run with other keys", async (it) => {
+  const keys = new Set();
+  const jobs = queueOf({ deduplicateFor: "1s" });
+  it.node.host(
+    billing,
+    (_, run) => run.step("charge", (step) => void keys.add(step.idempotencyKey)),
+  );
+  it.node.work(jobs, () => bill(it.node));
+  for (let round = 0; round < 2; round++) {
+    await it.node.queue(jobs).add(null, { id: "monthly" });
+    await it.sim.run(5000);
+    assert.ok(await it.node.workflow(billing, "b").delete());
+  }
+  assert.equal(keys.size, 2);
+});

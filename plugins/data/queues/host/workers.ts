@@ -403,6 +403,7 @@ function addAssignment(poll: Poll, job: Job, input: Uint8Array): void {
     attempts,
     input,
     fields,
+    addedAt: job.watcher === undefined ? job.addedAt : 0,
     isSuspect,
   };
   poll.jobs.push(shortLived(requestId === undefined ? assignment : { ...assignment, requestId }));

@@ -141,6 +141,11 @@ export interface Assignment
   /** Names this attempt in all later requests and answers. */
   readonly token: string;
   readonly input: Uint8Array;
+  /**
+   * Tells the job from earlier ones with its id. It is 0 for a workflow's job, whose id is unique,
+   * and which a restored run adds again. Release 10 sends none.
+   */
+  readonly addedAt?: number | undefined;
   /** True if the job is a suspect, and takes the slot that the worker has offered. */
   readonly isSuspect?: true | undefined;
 }

@@ -37,6 +37,7 @@ import {
   retryLaterOf,
   type Span,
 } from "../../../../core/mod.ts";
+import { asStoredWork } from "../../../shared/calls/stored_work.ts";
 import { hasUnknownOutcome } from "../../../shared/calls/unknown_outcome.ts";
 import { lostFieldReason } from "../../../shared/fields/sent_fields.ts";
 import { shortageDelayMs } from "../../../shared/node/memory_shortage.ts";
@@ -204,7 +205,8 @@ export class JobRun {
       this.#logDroppedFields(stored, parsed.value);
 
       stage = "handler";
-      const value = await handler(parsed.value, this.#context());
+      const call = () => handler(parsed.value, this.#context());
+      const value = await asStoredWork(() => this.#identify(), call);
       // A handler that has seen the abort may have returned with its work half done.
       const mayBePartial = this.#hasReadSignal && !this.#isWithdrawn;
       if (this.#abortOutcome !== undefined && mayBePartial) return asUncertain(this.#abortOutcome);
@@ -217,6 +219,11 @@ export class JobRun {
     } catch (error) {
       return this.#outcomeOfError(error, stage);
     }
+  }
+
+  #identify(): unknown[] | undefined {
+    const { id, addedAt } = this.job;
+    return addedAt === undefined ? undefined : ["job", this.#owner.definition.name, id, addedAt];
   }
 
   /** @throws if the job is of a newer version, or has a field that this worker would lose. */

@@ -36,6 +36,7 @@ import {
   partsOf,
   type RateLimitedLogger,
 } from "../../../../core/mod.ts";
+import { asStoredWork } from "../../../shared/calls/stored_work.ts";
 import {
   type Isolation,
   isolationOf,
@@ -433,7 +434,8 @@ export class Scheduler implements TermPart {
       const keepsExpiry = isRepeating(timer);
       const { lifetime } = calls.expiry;
       const invocation = { key, method, input, call, record, effects, lifetime, keepsExpiry };
-      const outcome = await calls.run(invocation, undefined, onStart);
+      const identify = () => ["timer", type.name, key, timer.name, timer.due];
+      const outcome = await asStoredWork(identify, () => calls.run(invocation, undefined, onStart));
       const claiming = calls.admit(invocation, outcome);
       using _claims = claiming && await claiming;
       calls.store(invocation, outcome, undefined);

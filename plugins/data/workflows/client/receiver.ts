@@ -15,6 +15,7 @@ import {
   validateStrictly,
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
+import { storedWorkId } from "../../../shared/calls/stored_work.ts";
 import { formatTraceparent, type Tracing } from "../../../shared/calls/tracing.ts";
 import { sentFieldsOf } from "../../../shared/fields/sent_fields.ts";
 import type { ClusterClock } from "../../../shared/node/cluster_clock.ts";
@@ -67,11 +68,13 @@ export function runReceiver(
       checkRunId(id);
       connection.checkRunnable(definition.name);
       const destination = destinationOf(definition, id);
+      const startWith = (input: unknown) =>
+        startOf(definition, input, tracing, storedWorkId() ?? connection.host.id());
       return {
-        start: (input) => send(destination, { id, start: startOf(definition, input, tracing) }),
+        start: (input) => send(destination, { id, start: startWith(input) }),
         signal(name, value, options: { start?: { input: unknown } } = {}) {
           validateStrictly("signal", options, { start: startRule });
-          const start = options.start && startOf(definition, options.start.input, tracing);
+          const start = options.start && startWith(options.start.input);
           const { bytes, fields } = checkedValue(signalReader(definition, name), value);
           const at = Math.floor(clock.agreedTime());
           return send(destination, { id, start, signal: { name, value: bytes, fields, at } });
@@ -149,12 +152,13 @@ function startOf(
   definition: WorkflowDefinition,
   value: unknown,
   tracing: Tracing,
+  source: string,
 ): RunMessage["start"] {
   const trace = tracing.outgoing();
   const { version } = definition.workflow;
   const { bytes: input, fields } = checkedValue(inputReader(definition), value);
   const request = requestFields(currentRequestId());
-  return { input, fields, version, trace: trace && formatTraceparent(trace), ...request };
+  return { input, fields, version, trace: trace && formatTraceparent(trace), source, ...request };
 }
 
 /** Checks a value as its host will see it. The schema's transforms apply there. */

@@ -271,11 +271,11 @@ function checkSignal(ref: RunRef, run: RunRecord, { name, value }: Signal): void
 
 /** Returns the run of a committed start. If its input is invalid, the run starts as failed. */
 function runOfStart(ref: RunRef, start: Start): RunRecord {
-  const { trace, requestId } = start;
+  const { trace, requestId, source } = start;
   if (mustStoreUnparsed(ref, start.version)) {
     const input: StoredValue = { bytes: start.input, fields: start.fields, isUnparsed: true };
     const startDigest = shortDigest(decode(start.input));
-    return newRunRecord(ref, start.version, input, { trace, requestId, startDigest });
+    return newRunRecord(ref, start.version, input, { trace, requestId, source, startDigest });
   }
   const definition = startingVersion(ref, start.version);
   const { version } = definition.workflow;
@@ -284,7 +284,12 @@ function runOfStart(ref: RunRef, start: Start): RunRecord {
     const reader = inputReader(definition);
     const sent = decode(start.input);
     const input = waitingValue(reader, sent, start.fields) ?? parsedValue(reader, sent);
-    return newRunRecord(ref, version, input, { trace, requestId, startDigest: shortDigest(sent) });
+    return newRunRecord(ref, version, input, {
+      trace,
+      requestId,
+      source,
+      startDigest: shortDigest(sent),
+    });
   } catch (error) {
     const { workflow } = ref.runs;
     const fields = {

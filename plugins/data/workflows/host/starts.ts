@@ -5,8 +5,8 @@ import { shortDigest } from "../../../shared/calls/gateway_client.ts";
 import { formatTraceparent } from "../../../shared/calls/tracing.ts";
 import type { RunRecord } from "../state/records.ts";
 import { probe } from "../run/probe.ts";
-import { versionFrom } from "../run/task.ts";
-import { fieldsOfCall } from "../requests/sent_fields.ts";
+import { versionFrom, type WorkflowContext } from "../run/task.ts";
+import { fieldsOfCall, sourceOfCall } from "../requests/sent_fields.ts";
 import {
   acceptedValue,
   inputReader,
@@ -19,10 +19,14 @@ import { type Call, definitionOf, labelOf, mustStoreCallUnparsed, type RunRef } 
 import { newestVersion } from "./shard_runs.ts";
 
 /** Who has started a run, and how. */
-export type Origin = Pick<
-  RunRecord,
-  "startedBy" | "startDigest" | "parent" | "ending" | "trace" | "requestId" | "mayRepeat"
->;
+export interface Origin extends
+  Pick<
+    RunRecord,
+    "startedBy" | "startDigest" | "parent" | "ending" | "trace" | "requestId" | "mayRepeat"
+  > {
+  /** The id of the stored work that starts it, if any. */
+  readonly source?: string | undefined;
+}
 
 /** The input of a new run, and the version of its sender. */
 interface StartRequest {
@@ -43,14 +47,18 @@ export function startingVersion(ref: RunRef, wanted: number | undefined): Workfl
 export function newRun(call: Call, request: StartRequest, origin: Origin): RunRecord {
   checkRunId(call.id);
   const fields = fieldsOfCall(call.context, "input");
-  const startDigest = shortDigest(request.input);
+  origin = {
+    ...origin,
+    startDigest: shortDigest(request.input),
+    source: sourceOfCall(call.context),
+  };
   if (request.version !== undefined && mustStoreCallUnparsed(call, request.version)) {
     const input = unparsedValue("the input", request.input, fields);
-    return newRunRecord(call, request.version, input, { ...origin, startDigest });
+    return newRunRecord(call, request.version, input, origin);
   }
   const definition = startingVersion(call, request.version);
   const input = acceptedValue(inputReader(definition), request.input, fields);
-  return newRunRecord(call, definition.workflow.version, input, { ...origin, startDigest });
+  return newRunRecord(call, definition.workflow.version, input, origin);
 }
 
 /**
@@ -72,17 +80,13 @@ export function newRunRecord(
   { runs: { store, workflow }, id }: RunRef,
   version: number,
   input: StoredValue,
-  origin: Origin,
+  { source, ...origin }: Origin,
 ): RunRecord {
   const trace = workflow.parts.tracing.outgoing();
   return {
     id,
     number: store.nextNumber(),
-    // A child's seed includes its parent's retries. If the child has expired before a retry, its
-    // successor must not reuse the idempotency keys of the undone steps.
-    seed: origin.parent
-      ? hashOf(origin.parent.key, origin.parent.retries)
-      : probe?.seed?.(workflow.name, id) ?? workflow.parts.host.id(),
+    seed: seedOf(workflow, id, origin.parent, source),
     version,
     input: input.bytes,
     inputFields: input.fields,
@@ -93,6 +97,20 @@ export function newRunRecord(
     trace: trace && formatTraceparent(trace),
     ...origin,
   };
+}
+
+/** Returns the seed of a new run's idempotency keys. A start that a restore repeats gets the same. */
+function seedOf(
+  { name, parts }: WorkflowContext,
+  id: string,
+  parent: RunRecord["parent"],
+  source: string | undefined,
+): string {
+  // A child's seed includes its parent's retries. If the child has expired before a retry, its
+  // successor must not reuse the idempotency keys of the undone steps.
+  if (parent !== undefined) return hashOf(parent.key, parent.retries);
+  const seed = source === undefined ? parts.host.id() : hashOf(source, name, id);
+  return probe?.seed?.(name, id, seed) ?? seed;
 }
 
 /** Stores a new run, in place of a finished one if that is given. */

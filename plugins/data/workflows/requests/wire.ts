@@ -178,10 +178,11 @@ function internalMethods(): PlacedType["methods"] {
   const signalName = z.string().max(63);
   const trace = z.string().max(64).optional();
   const requestId = z.string().max(64).optional();
+  const source = z.string().max(64).optional();
   const fields = z.string().max(maxSentFieldsBytes).optional();
   const message = z.object({
     id: z.string().min(1).max(sessionLimits.keyBytes),
-    start: z.object({ input: someBytes, fields, version, trace, requestId }).optional(),
+    start: z.object({ input: someBytes, fields, version, trace, requestId, source }).optional(),
     signal: z.object({ name: signalName, value: someBytes, fields, at: count.optional() })
       .optional(),
   });

@@ -4,8 +4,8 @@ import type { BodyOwner, Task, TaskOwner } from "./task.ts";
 
 /** Observes the runs of all nodes in this process. */
 export interface Probe {
-  /** Returns the seed of a new run's idempotency keys. */
-  seed?(workflow: string, id: string): string;
+  /** Replaces the seed of a new run's idempotency keys. Equal seeds must stay equal. */
+  seed?(workflow: string, id: string, seed: string): string;
   /** Replaces the time that a body reads, from `run.now` or `Date`. */
   now?(owner: BodyOwner, name: string, time: number): number;
   /** A body starts from the top. */

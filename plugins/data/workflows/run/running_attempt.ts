@@ -16,6 +16,7 @@ import {
   type StepContext,
   type StepEmitter,
 } from "../../../../core/mod.ts";
+import { asStoredWork } from "../../../shared/calls/stored_work.ts";
 import { idempotencyKeyOf } from "../state/values.ts";
 import { cancelledError } from "./cancellation.ts";
 import { type AttemptEnd, failureOf } from "./failures.ts";
@@ -84,11 +85,11 @@ export class RunningAttempt {
     // The gate holds new attempts back while a plugin restarts.
     if (gate.isHolding) await gate.opened({ signal: this.signal });
     using _timer = this.#startTimer();
-    const returned = gate.run(() =>
+    const work = (): Promise<AttemptEnd> =>
       task.spec.kind === "step"
         ? runStep(task, context)
-        : runTransaction(this.#owner, task, context)
-    );
+        : runTransaction(this.#owner, task, context);
+    const returned = gate.run(() => asStoredWork(() => ["step", this.idempotencyKey], work));
     // Whichever comes first, this or `#abort`, decides the end.
     returned.then((end) => {
       this.#ended.resolve(this.#isInterrupted ? asAborted(task, end) : end);
