@@ -103,13 +103,16 @@ export interface StepChangeOptions {
 
 /** The options of a step. Durations are `"1h"` or milliseconds. */
 export interface StepOptions<T, Context = StepContext> extends StepChangeOptions {
-  /** How often the step is tried. An attempt whose host crashes counts. Default 5. */
+  /**
+   * How often the step is tried before its error goes to the body. An attempt whose host crashes
+   * counts. By default it is retried for 12 hours, and then waits for an operator.
+   */
   readonly attempts?: number;
-  /** The wait before the first retry. It doubles, up to an hour, with jitter. Default 1 s. */
+  /** The wait before the first retry. It doubles, with jitter. Default 1 s. */
   readonly backoff?: number | string;
   /** The time limit of one attempt. Default: none, or 10 s for a transaction. */
   readonly timeout?: number | string;
-  /** Reverses the finished step if the run fails or is cancelled. It is tried 10 times. */
+  /** Reverses the finished step if the run fails or is cancelled. It is retried too. */
   readonly undo?: (result: T, context: Context) => unknown;
 }
 
@@ -349,11 +352,12 @@ export interface RunClient<D extends WorkflowDefinition = WorkflowDefinition> {
   /**
    * Resumes a failed, cancelled, stuck or blocked run. Its failed and undone steps run again.
    * @returns false for any other run.
-   * @throws `not_found`; `conflict` for a finished child, which its parent retries.
+   * @throws `not_found`; `conflict` for a finished child, which its parent retries, and if a step
+   * without an undo came after an undone one.
    */
   retry(): Promise<boolean>;
   /**
-   * Resumes a stuck run without its stuck undo. A step of unknown outcome counts as failed.
+   * Resumes a stuck run without its stuck undo. A stuck step counts as failed.
    * @returns false for any other run. @throws `not_found`.
    */
   skip(): Promise<boolean>;

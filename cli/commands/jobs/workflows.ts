@@ -240,8 +240,7 @@ export const workflows: Command = defineCommand({
   details: `The states are ${runStates.join(", ")}.\n\n` +
     "With --state instead of an id, retry, cancel and delete change all selected runs. They count\n" +
     "them first, and ask for confirmation. Only finished runs can be deleted.\n\n" +
-    "skip gives up a stuck undo, or counts a step of unknown outcome as failed. Reverse its effect\n" +
-    "by hand first.",
+    "skip counts a stuck step as failed, or gives up a stuck undo. Reverse its effect by hand first.",
   maxPositionals: 5,
   options,
   run(context) {

@@ -39,6 +39,8 @@ export interface JobOutcome {
   readonly reason?: string | undefined;
   /** True if a job without a result may have taken effect. */
   readonly isUncertain?: boolean | undefined;
+  /** True if it has failed for want of further attempts, and not by an error that forbids them. */
+  readonly isExhausted?: boolean | undefined;
   /** When it ended, on the clock of the queue's primary. */
   readonly at: number;
 }

@@ -5,15 +5,6 @@
 import { partsOf, statedReason } from "../../../core/mod.ts";
 
 const maxCauses = 10;
-/** The codes of the cluster's calls that were not answered. */
-const unanswered: readonly unknown[] = [
-  "deadline_exceeded",
-  "link_lost",
-  "unavailable",
-  "closed",
-  "aborted",
-  "answer_gone",
-];
 /** As in `TimeoutError`, `ETIMEDOUT`, `ECONNRESET`, `BrokenPipe` or `StripeConnectionError`. */
 const lostNames =
   /timeout|timed_?out|abort_?err|conn(ection)?_?(reset|aborted|error|lost|closed)|broken_?pipe|^EPIPE$|UnexpectedEof|UND_ERR_SOCKET/i;
@@ -33,7 +24,8 @@ export function hasUnknownOutcome(error: unknown): boolean {
     if (isCommitUnknown(code)) return true;
     // A shard may refuse a change after its handler has run, and then stores nothing.
     if (statedReason(cause) === "disk_short") return false;
-    if (typeof mayHaveRun === "boolean") return mayHaveRun && unanswered.includes(code);
+    // A declared error is its handler's answer.
+    if (typeof mayHaveRun === "boolean") return mayHaveRun && code !== "application";
     if (syscall === "connect" || [name, code, message].some((it) => matches(unsentTexts, it))) {
       return false;
     }
@@ -42,6 +34,17 @@ export function hasUnknownOutcome(error: unknown): boolean {
     cause = parts.cause;
   }
   return isUnknown;
+}
+
+/** True if a keyed call has run and its answer is lost, so that no repeat can learn more. */
+export function isAnswerGone(error: unknown): boolean {
+  let cause = error;
+  for (let depth = 0; depth < maxCauses && cause !== undefined; depth++) {
+    const parts = partsOf(cause, "code", "cause");
+    if (parts.code === "answer_gone") return true;
+    cause = parts.cause;
+  }
+  return false;
 }
 
 /** True for the code of an error after which a transaction may have committed. */

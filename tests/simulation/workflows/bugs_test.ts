@@ -72,7 +72,8 @@ const unawaited = {
   "before the body returns": (run) => (run.step("mail", refuse), run.sleep("pause", 1000)),
   "in a branch": (run) => (run.step("mail", refuse).then(() => {}), run.sleep("pause", 1000)),
   "after the body has returned": (run) => void run.step("mail", refuse),
-  "in each attempt": (run) => void run.step("mail", throwing(new Error("no address"))),
+  "in each attempt": (run) =>
+    void run.step("mail", throwing(new Error("no address")), { attempts: 3 }),
 };
 for (const [name, body] of Object.entries(unawaited)) {
   test(`a step that nothing awaits and fails ${name} blocks the run`, async (t) => {

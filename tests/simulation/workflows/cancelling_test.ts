@@ -74,8 +74,9 @@ for (const kind of ["step", "job"]) {
     const timeout = new DOMException("Signal timed out.", "TimeoutError");
     const work = stepOrJob(it, kind, throwing(new Error("charge failed", { cause: timeout })));
     await it.start((_, run) => work(run, { undo: it.effect("-work") }));
-    await it.sim.run(1_000_000);
-    assert.match((await it.run.get()).reason, /may or may not have taken effect/);
+    await it.sim.run(30_000);
+    it.sim.clock("a").step(12 * 3_600_000);
+    assert.match((await it.until("stuck")).reason, /may or may not have taken effect/);
     assert.deepEqual(it.ran, []);
   });
 }

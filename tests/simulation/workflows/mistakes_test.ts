@@ -286,7 +286,9 @@ test("a loser with a callback takes no other branch with it", async (t) => {
 test("a run names the step that it has given up with an async loser", async (t) => {
   await t.start(payingBeside(t, async (run) => await patience(run)));
   assert.match((await t.until("completed")).reason, /"reserve" was given up/);
-  assert.ok(t.sim.logs.some((it) => it.level === "warn" && /gave up/.test(it.message)));
+  assert.ok(
+    t.sim.logs.some((it) => it.level === "warn" && /some of its branches/.test(it.message)),
+  );
 });
 
 const typos = {

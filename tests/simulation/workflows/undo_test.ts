@@ -48,8 +48,8 @@ test("a retry repeats the failed and the undone steps, and nothing else", async 
   const needs = (level) => () => broken >= level ? refuse() : level;
   await t.start(async (_, run) => {
     await run.step("handled", () => (t.ran.push("handled"), refuse())).catch(() => {});
-    await run.step("charge", (it) => void keys.add(it.idempotencyKey), { undo() {} });
     await run.step("mail", t.effect("mail"));
+    await run.step("charge", (it) => void keys.add(it.idempotencyKey), { undo() {} });
     return [
       await run.step("s", needs(3)),
       await run.job("j", jobs, 0),
@@ -76,7 +76,7 @@ for (const action of ["retry", "skip"]) {
     let undo = throwing(new Error("down"));
     await t.start(async (_, run) => {
       await run.step(...t.undoable("a"));
-      await run.step("b", () => {}, { undo: () => undo(), backoff: 1 });
+      await run.step("b", () => {}, { undo: () => undo(), attempts: 2, backoff: 1 });
       throw new Error("no");
     });
     await assert.rejects(t.run.result(), {

@@ -36,10 +36,10 @@ export class Outcomes {
     if (state !== "completed") job.reportedTo = watcher.type;
     // The watcher acts on a failure, so no late success may change it.
     job.lostAttempts = undefined;
-    const outcome = state === "completed"
-      ? { id, state, result, at }
-      : { id, state, reason: failureReasonOf(job), isUncertain: isUncertain(job), at };
-    this.add(watcher, outcome, time);
+    if (state === "completed") return this.add(watcher, { id, state, result, at }, time);
+    const isExhausted = state === "failed" && job.failures?.at(-1)?.kind !== "fatal";
+    const reason = failureReasonOf(job);
+    this.add(watcher, { id, state, reason, isUncertain: isUncertain(job), isExhausted, at }, time);
   }
 
   add(watcher: Watcher, outcome: Omit<JobOutcome, "tag">, time: number): void {

@@ -6,11 +6,16 @@ const maxDelayMs = 3_600_000;
 const maxDoublings = 64;
 
 /**
- * Returns the wait after an attempt, in ms. It doubles from `initialMs` up to an hour.
+ * Returns the wait after an attempt, in ms. It doubles from `initialMs` up to `maxMs`, or an hour.
  * @param attempts the number of attempts so far.
  * @param random in [0, 1).
  */
-export function retryDelayMs(initialMs: number, attempts: number, random: number): number {
-  const config = { initial: initialMs, cap: Math.max(initialMs, maxDelayMs), least: 0.5 };
+export function retryDelayMs(
+  initialMs: number,
+  attempts: number,
+  random: number,
+  maxMs: number = maxDelayMs,
+): number {
+  const config = { initial: initialMs, cap: Math.max(initialMs, maxMs), least: 0.5 };
   return backoffMs(config, Math.min(attempts - 1, maxDoublings), random);
 }

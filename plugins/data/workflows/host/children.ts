@@ -5,10 +5,10 @@
  * arrive late, so both carry the step's idempotency key and its number of `retries`, which rises
  * when an operator retries the parent. A higher number makes a failed child run again.
  */
-import { CallError, notOwner } from "../../../../core/mod.ts";
+import { CallError, codeOf, notOwner, textOf } from "../../../../core/mod.ts";
 import type { Requests } from "../requests/wire.ts";
 import { notifyParent } from "../run/remote.ts";
-import { isFinished, type Parent, type RunRecord } from "../state/records.ts";
+import { isFinished, type Parent, runLabel, type RunRecord } from "../state/records.ts";
 import { idempotencyKeyOf } from "../state/values.ts";
 import { authorizeHost, type Call, labelOf } from "./call.ts";
 import { prepareRetry } from "./recovery.ts";
@@ -90,7 +90,14 @@ function wasUndone(child: RunRecord, { name, id, step, key, retries }: Parent): 
 function retryChild(runs: ShardRuns, run: RunRecord, parent: Parent): void {
   if (run.ending?.isSettled && !isFinished(run)) throw notOwner("the child is just ending", false);
   const hasFailed = isFinished(run) && run.state !== "completed";
-  if (hasFailed) Object.assign(run, prepareRetry(runs.store, run));
+  try {
+    if (hasFailed) Object.assign(run, prepareRetry(runs.store, run));
+  } catch (error) {
+    if (codeOf(error) !== "conflict") throw error;
+    // The parent would repeat its request after a `conflict`. This code fails its step.
+    const message = `${runLabel(runs.workflow.name, run.id)} cannot be retried: ${textOf(error)}`;
+    throw new CallError("already_exists", message, { remedy: "Start a parent with a new id." });
+  }
   run.parent = parent;
   runs.wake(run);
   runs.store.save(run);

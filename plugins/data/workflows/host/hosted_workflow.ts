@@ -40,7 +40,7 @@ import { requireShards, sumCounts } from "../requests/connection.ts";
 import type { NodeParts, Version, WorkflowContext } from "../run/task.ts";
 import { answerCommit } from "../run/transaction.ts";
 import { runBundling } from "../state/layouts.ts";
-import { isFinished } from "../state/records.ts";
+import { isFinished, runLabel } from "../state/records.ts";
 import { checkWholeShardKey, rowGroupOf, shardsOf } from "../state/shard_keys.ts";
 import { authorizeRuns, type AuthorizingVersion, visibleState } from "./authorization.ts";
 import { authorizeMessage, type Call } from "./call.ts";
@@ -91,6 +91,7 @@ export class HostedWorkflow implements WorkflowContext {
   /** Opens a shard, by its number. */
   readonly #openers = new Map<number, () => OpenShard>();
   hasWarnedOfSignals = false;
+  failingTask: WorkflowContext["failingTask"];
   /** Orders the deploys of the workflow, so that a shard can move to a host with newer code. */
   #codeVersion = 0;
   #reported: { readonly problem: string; readonly untilMs: number } | undefined;
@@ -203,7 +204,14 @@ export class HostedWorkflow implements WorkflowContext {
     if (missing) return this.#describeMissing(Number(missing));
     const state = this.#describeState("stuck") ?? this.#describeState("blocked");
     const { problem, untilMs = 0 } = this.#reported ?? {};
-    return state ?? (this.parts.host.now() < untilMs ? problem : undefined);
+    return state ?? (this.parts.host.now() < untilMs ? problem : this.#describeFailingTask());
+  }
+
+  #describeFailingTask(): string | undefined {
+    const { name, failingTask: task } = this;
+    if (task === undefined || this.parts.host.now() >= task.untilMs) return undefined;
+    return `${task.label} keeps failing in ${runLabel(name, task.id)}, and is being retried; ` +
+      "`mycnet workflows show` has its errors";
   }
 
   #describeMissing(version: number): string {

@@ -8,14 +8,18 @@
  * A _stuck_ run waits for an operator, and a _blocked_ one for other code. A step's `order` is the
  * number of its outcome within the run.
  */
+import { CallError } from "../../../../core/mod.ts";
 import {
   countOutcomes,
+  isFinished,
+  latestFailure,
   nextRound,
   type Progress,
   type RunRecord,
   type StepRecord,
   unhandledFailures,
 } from "../state/records.ts";
+import { hasEffects } from "../run/changes.ts";
 import { isHeldAsRepeat } from "../run/restores.ts";
 import type { RunStore } from "../state/store.ts";
 
@@ -38,11 +42,15 @@ const freshProgress: Progress = {
  * | blocked                   | the unhandled failures, except for waits            |
  * | ended with an open undo   | the rest of the rollback                            |
  * | anything else             | the unhandled failures, and the undone steps        |
+ *
+ * @throws `conflict` if the run would keep a result that may rest on an undone step.
  */
 export function prepareRetry(store: RunStore, run: RunRecord): Partial<RunRecord> {
   const steps = [...store.steps(run)];
   const outcomeCount = countOutcomes(steps);
   const stuck = stuckSteps(steps);
+  const hasOpenUndo = steps.some(({ undo }) => undo && undo.endedAt === undefined);
+  if (isFinished(run) && !hasOpenUndo) checkKeepsNothingStale(steps);
   resetStuck(store, run, stuck);
   if (run.state === "stuck" && stuck.length > 0) return {};
   if (run.state === "blocked") {
@@ -52,7 +60,6 @@ export function prepareRetry(store: RunStore, run: RunRecord): Partial<RunRecord
     return {};
   }
   // If a forced cancellation has interrupted an undo, the retry only finishes the rollback.
-  const hasOpenUndo = steps.some(({ undo }) => undo && undo.endedAt === undefined);
   if (hasOpenUndo) return { ending: { ...run.ending!, isSettled: undefined } };
   resetFailed(store, run, unhandledFailures(run, steps), outcomeCount);
   // The undone steps have to take effect again, under new idempotency keys.
@@ -72,6 +79,28 @@ export function prepareRetry(store: RunStore, run: RunRecord): Partial<RunRecord
   // The events that the body emits after an undone step are published again.
   const redoneTurns = run.hasEvents && undone.flatMap((it) => it.order ?? []);
   return { retriedAfter: outcomeCount, ending: undefined, redoneTurns };
+}
+
+/**
+ * A step without an undo keeps its result in a retry. If it began after a step that is undone, it
+ * may have used that: the order would keep the id of a refunded charge. Running it again could
+ * repeat its effect, so the retry is refused.
+ */
+function checkKeepsNothingStale(steps: readonly StepRecord[]): void {
+  const undone = steps.filter((it) => it.undo !== undefined);
+  const [first] = undone.sort((a, b) => a.order! - b.order!);
+  if (first === undefined) return;
+  const kept = steps.find((step) => {
+    const hasResult = step.endedAt !== undefined && step.error === undefined;
+    return hasEffects(step) && hasResult && step.undo === undefined && step.after > first.order!;
+  });
+  if (kept === undefined) return;
+  const message = `a retry would keep the result of the step "${kept.name}", which may rest on ` +
+    `the undone step "${first.name}"`;
+  const remedy =
+    `Start a run with a new id. For later runs, give "${kept.name}" an undo. An empty ` +
+    "one will do if the step may simply run again.";
+  throw new CallError("conflict", message, { remedy });
 }
 
 /** Gives the stuck steps and undos all their attempts again. */
@@ -122,12 +151,12 @@ export function skipStuck(store: RunStore, run: RunRecord): void {
   const steps = [...store.steps(run)];
   const stuck = stuckSteps(steps);
   let order = countOutcomes(steps);
-  const unknown = unhandledFailures(run, steps).filter((it) => it.isUncertain);
+  const unknown = steps.filter((it) => it.isUncertain);
   for (const step of stuck.length > 0 ? stuck : unknown) {
     // The step may have taken effect, so a later retry needs a new idempotency key.
     if (step.undo === undefined) Object.assign(step, nextRound(step));
     const progress = step.undo ?? step;
-    const message = `skipped after: ${progress.failures!.at(-1)!.reason}`;
+    const message = `skipped after: ${latestFailure(progress)}`;
     progress.error ??= { name: "Error", message };
     progress.endedAt ??= store.time;
     progress.isStuck = undefined;

@@ -63,7 +63,7 @@ function progressOf(run: RunRecord, progress: Progress): StepProgress {
   return {
     state,
     attempts,
-    failures: failures.map((it) => ({ ...it, at: new Date(it.at) })),
+    failures: failures.map(({ node, reason, at }) => ({ node, reason, at: new Date(at) })),
     dueAt: state === "waiting" ? dateOf(dueAt) : undefined,
     endedAt: dateOf(endedAt),
     error: error?.message,

@@ -51,7 +51,6 @@ import {
   type Outcome,
   type RunRecord,
   type StepRecord,
-  unhandledFailures,
 } from "../state/records.ts";
 import { cancelledError, isAborted } from "./cancellation.ts";
 import { endOfJob } from "./jobs.ts";
@@ -75,7 +74,7 @@ import {
   reportAbandoned,
   reportUnawaited,
 } from "./ending.ts";
-import { type AttemptEnd, recordFailure } from "./failures.ts";
+import { type AttemptEnd, isPausedLoser, recordFailure } from "./failures.ts";
 import { probe } from "./probe.ts";
 import { notifyParent, retryTime, sendRemoteRequest } from "./remote.ts";
 import { RenameGuard } from "./renames.ts";
@@ -192,6 +191,7 @@ export class ActiveRun implements TaskOwner {
    */
   end(ending: Ending): void {
     this.record.ending = ending;
+    this.#endFailureReport();
     this.store.save(this.record);
     for (const task of this.#inFlight) this.#interrupt(task);
     this.#shardRuns.changes.changed(this.record.id);
@@ -223,6 +223,8 @@ export class ActiveRun implements TaskOwner {
     progress.node = undefined;
     progress.losses = undefined;
     progress.isWaiting = undefined;
+    progress.isStuck = undefined;
+    this.#endFailureReport();
     // A retry waits as long again for a signal that has timed out.
     progress.dueAt = step.kind === "signal" ? step.dueAt : undefined;
     step.reply = undefined;
@@ -232,6 +234,10 @@ export class ActiveRun implements TaskOwner {
     if (progress === step) this.#replay!.ended(step);
     this.store.saveStep(this.record, step);
     probe?.settled(this, task);
+  }
+
+  #endFailureReport(): void {
+    if (this.workflow.failingTask?.id === this.record.id) this.workflow.failingTask = undefined;
   }
 
   async #drive(): Promise<void> {
@@ -462,6 +468,7 @@ export class ActiveRun implements TaskOwner {
         this.#waiting.delete(task);
         continue;
       }
+      if (this.#isPaused(task)) continue;
       const at = dueTime(record, task, time, this.#shardRuns);
       if (at <= time) due.push({ task, at });
       else wakesAt = Math.min(wakesAt, at);
@@ -475,6 +482,12 @@ export class ActiveRun implements TaskOwner {
       wakesAt = Math.min(wakesAt, time + Math.ceil(lateMs));
     }
     return this.#runInOrder(runnable) ?? this.#waitUntil(wakesAt, time);
+  }
+
+  /** True for a loser of a race that is left alone for now, since the body may still want it. */
+  #isPaused(task: Task): boolean {
+    if (this.record.ending !== undefined || task.isCancelledByBody) return false;
+    return isPausedLoser(task) || this.#replay!.branches.holdsBack(task);
   }
 
   /** Starts or ends due tasks. Returns undefined if that gives the body no new outcome. */
@@ -505,7 +518,7 @@ export class ActiveRun implements TaskOwner {
       this.#timer = parts.host.after(Math.min(wakesAt - time, maxSleepMs), () => this.wake());
       return "pause";
     }
-    const stuck = this.#waiting.values().find((it) => it.progress.isStuck);
+    const stuck = this.#waiting.values().find((it) => it.progress.isStuck && !this.#isPaused(it));
     if (stuck !== undefined) return this.#stopRunning("stuck", { reason: stuckReason(stuck) });
     if (this.#awaitsNewerHost()) wakesAt = Math.min(wakesAt, time + newerHostPollMs);
     return this.#stopRunning("waiting", { wakesAt: wakesAt === Infinity ? undefined : wakesAt });
@@ -604,9 +617,9 @@ export class ActiveRun implements TaskOwner {
     if (this.#undos === undefined) {
       this.#undos = [...replay.reached.values()].filter((it) => needsUndo(it.step))
         .sort((a, b) => a.step.order! - b.step.order!);
-      // If a failed step may have taken effect, undoing the earlier ones could be wrong, here or in
+      // If a step without a result may have taken effect, undoing the earlier ones could be wrong, here or in
       // a parent. So an operator decides.
-      const uncertain = unhandledFailures(this.record, this.steps).find((it) => it.isUncertain);
+      const uncertain = this.steps.find((it) => it.isUncertain);
       ending.isUncertain = uncertain === undefined ? undefined : true;
       if (uncertain !== undefined && this.#undos.length > 0) {
         const reason = stuckReason({ step: uncertain, progress: uncertain });
@@ -679,6 +692,7 @@ export class ActiveRun implements TaskOwner {
     if (this.#inFlight.size > 0 && !this.isClosed) return "pause";
     this.#timer?.[Symbol.dispose]();
     this.#bodyWatch?.end();
+    if (state !== "waiting") this.#endFailureReport();
     this.store.move(this.record, state, fields);
     this.#shardRuns.stoppedRunning(this);
     return "pause";

@@ -89,11 +89,18 @@ export class BodyPromise<T> implements Promise<T> {
     isRace: boolean,
   ): Promise<unknown> {
     const promise = new BodyPromise(branches);
+    const racesFunction = isRace &&
+      members.some((it) => it instanceof Promise && !(it instanceof BodyPromise));
+    if (racesFunction) branches.racesOfFunctions++;
+    const decide = (hasLosers: boolean): void => {
+      if (racesFunction) branches.racesOfFunctions--;
+      promise.#decide(hasLosers);
+    };
     promise.#native = combine(members.map(BodyPromise.#unwrap)).then((value) => {
-      promise.#decide(isRace);
+      decide(isRace);
       return value;
     }, (error) => {
-      promise.#decide(true);
+      decide(true);
       throw error;
     });
     promise.#consume(members, true);
@@ -198,6 +205,7 @@ export class BodyPromise<T> implements Promise<T> {
       if (isWanted === it.#isWanted) continue;
       it.#isWanted = isWanted;
       it.#onWantedChange?.(isWanted);
+      if (it.#isStep) it.#branches.wantStep(it.#native, isWanted);
       for (const source of it.#sources) {
         if (!(source instanceof BodyPromise)) continue;
         source.#isChainEnd = false;

@@ -1,5 +1,5 @@
 /**
- * Decides which open steps a run must still finish after its body has returned.
+ * Decides what becomes of the open steps that the body does not await, or that have lost a race.
  *
  * A step that was started and not awaited, as in a `forEach`, must be finished. The loser of a
  * `Promise.race` must not: after a deadline has won, a payment must not be tried again.
@@ -14,7 +14,7 @@
  * starts on the outcome of step 0 inherits origin 0. One that the body starts after the race has
  * its own number.
  */
-import type { Task } from "./task.ts";
+import { isIgnored, type Task } from "./task.ts";
 
 /** A step whose outcome the body has not got. */
 interface OpenStep {
@@ -24,10 +24,13 @@ interface OpenStep {
    */
   origin: number;
   hasLostRace: boolean;
+  /** True while something awaits it. Waits for signals say so in their task. */
+  isWanted: boolean;
 }
 
 /** A loser whose steps are unknown. */
 interface LosingBranch {
+  readonly promise: Promise<unknown>;
   /** The number of steps that the body had reached when the race ended. */
   readonly reached: number;
   isPending: boolean;
@@ -37,6 +40,10 @@ interface LosingBranch {
 export class Branches {
   /** The steps that were abandoned only because they may be those of a loser. */
   readonly doubtful: Task[] = [];
+  /** The sleeps, waits, jobs and children that a branch still awaited when the body ended. */
+  readonly dropped: Task[] = [];
+  /** The number of undecided races that have an async function among their members. */
+  racesOfFunctions = 0;
   readonly #open = new Map<Promise<unknown>, OpenStep>();
   /** In the order in which their races ended. */
   readonly #losers: LosingBranch[] = [];
@@ -55,23 +62,51 @@ export class Branches {
   }
 
   /**
-   * Abandons the losers and the waits for signals, once the body has returned. Other steps go on.
+   * Call it after each turn once the body has returned. Abandons the losers and the waits for
+   * signals, and all else once no step is left to finish.
    */
-  abandonLosers(): void {
-    for (const [promise, { task, origin, hasLostRace }] of this.#open) {
-      const isSurelyUnwanted = hasLostRace || task.spec.kind === "signal";
-      if (!isSurelyUnwanted && !this.#mayHaveLost(origin)) continue;
-      if (!isSurelyUnwanted && needsRun(task)) this.doubtful.push(task);
+  abandon(): void {
+    for (const [promise, step] of this.#open) {
+      const { task, origin, hasLostRace } = step;
+      const isLoser = hasLostRace || this.#mayHaveLost(origin);
+      if (!isLoser && task.spec.kind !== "signal") continue;
+      if (!hasLostRace && needsRun(task)) this.doubtful.push(task);
+      if (!isLoser && isAwaited(step)) this.dropped.push(task);
       task.isAbandoned = true;
       this.#open.delete(promise);
     }
+    if (this.hasUnfinishedStep) return;
+    for (const step of this.#open.values()) {
+      if (isAwaited(step)) this.dropped.push(step.task);
+    }
+    this.#open.clear();
+  }
+
+  /**
+   * True if a wait must leave its signal stored, because it may be inside a function that has lost
+   * a race, and the body has gone on. The body's next wait would miss that signal.
+   *
+   * The wait may also be that of another branch, which must not starve. So unless the losers have
+   * all doubtful steps to themselves, it is held back only while a step or transaction runs.
+   */
+  holdsBack(wait: Task): boolean {
+    // A new race may have a loser among its members, which is then awaited again.
+    if (wait.spec.kind !== "signal" || this.racesOfFunctions > 0) return false;
+    if (!this.#mayHaveLost(0)) return false;
+    const open = [...this.#open.values()].filter((it) => !it.task.isLoser && !it.task.isUnawaited);
+    const doubtful = open.filter((it) => this.#mayHaveLost(it.origin));
+    if (!doubtful.some((it) => it.task === wait)) return false;
+    const losers = new Set(this.#losers.filter((it) => it.isPending).map((it) => it.promise));
+    const isSurelyLoser = doubtful.length <= losers.size;
+    const later = open.filter((it) => !this.#mayHaveLost(it.origin) && isAwaited(it));
+    return later.some(({ task }) => isSurelyLoser || needsRun(task));
   }
 
   /** The body has reached a step. */
   add(task: Task, promise: Promise<unknown>): void {
     const origin = this.#mayHaveLost(this.#turnOrigin) ? this.#turnOrigin : this.#reached;
     this.#reached++;
-    this.#open.set(promise, { task, origin, hasLostRace: false });
+    this.#open.set(promise, { task, origin, hasLostRace: false, isWanted: false });
   }
 
   /** Called when the body gets the outcome of a step. */
@@ -84,7 +119,17 @@ export class Branches {
   /** Notes a step in a race that has ended. If it is still open, it has lost. */
   loseStep(promise: Promise<unknown>): void {
     const step = this.#open.get(promise);
-    if (step !== undefined) step.hasLostRace = true;
+    if (step === undefined) return;
+    step.hasLostRace = true;
+    step.task.isLoser = !step.isWanted;
+  }
+
+  /** Notes whether anything awaits a step. */
+  wantStep(promise: Promise<unknown>, isWanted: boolean): void {
+    const step = this.#open.get(promise);
+    if (step === undefined) return;
+    step.isWanted = isWanted;
+    if (step.hasLostRace) step.task.isLoser = !isWanted;
   }
 
   /**
@@ -92,7 +137,7 @@ export class Branches {
    * @param reached the number of reached steps at that end.
    */
   loseBranch(promise: Promise<unknown>, reached: number): void {
-    const loser = { reached, isPending: true };
+    const loser = { promise, reached, isPending: true };
     const end = (): void => {
       loser.isPending = false;
     };
@@ -125,4 +170,10 @@ export class Branches {
 /** True for a step that only this run can finish. */
 function needsRun({ spec: { kind }, isCancelledByBody }: Task): boolean {
   return (kind === "step" || kind === "transaction") && !isCancelledByBody;
+}
+
+/** True if some code would go on from a step's outcome. */
+function isAwaited({ task, isWanted }: OpenStep): boolean {
+  if (task.isCancelledByBody) return false;
+  return task.spec.kind === "signal" ? !isIgnored(task) : isWanted;
 }

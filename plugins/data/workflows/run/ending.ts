@@ -189,23 +189,23 @@ export function reportUnawaited(
   });
 }
 
-/**
- * Logs the steps that were abandoned as a race's possible losers (branches.ts), and describes the
- * first.
- */
+/** Logs the branches that have ended with the body (branches.ts), and describes the first. */
 export function reportAbandoned(
   { workflow, record }: TaskOwner,
   replay: Replay | undefined,
 ): string | undefined {
-  const tasks = replay?.branches.doubtful ?? [];
-  if (tasks.length === 0) return undefined;
-  logProblem(workflow, record, "warn", "A run gave up steps that may belong to a race's loser", {
-    step: tasks[0].step.name,
-    count: tasks.length,
-    remedy: "Await the steps that must finish, and end those of the loser with run.cancel.",
+  const { doubtful = [], dropped = [] } = replay?.branches ?? {};
+  const [task] = [...doubtful, ...dropped];
+  if (task === undefined) return undefined;
+  logProblem(workflow, record, "warn", "A run ended before some of its branches", {
+    step: task.step.name,
+    count: doubtful.length + dropped.length,
+    remedy: "Await the branches that must finish, and end the others with run.cancel.",
   });
-  return `the branch of ${taskLabel(tasks[0])} was given up, since it may belong to an async ` +
-    "function that has lost a race";
+  const cause = doubtful.length > 0
+    ? "it may belong to an async function that has lost a race"
+    : "the body has ended without awaiting it";
+  return `the branch of ${taskLabel(task)} was given up, since ${cause}`;
 }
 
 /** True if a step has failed for good, or was left waiting for its next attempt. */

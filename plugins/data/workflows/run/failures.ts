@@ -1,10 +1,12 @@
 /**
- * Decides what follows a failed attempt of a step or an undo:
+ * Decides what follows a failed attempt of a step or an undo.
  *
- * - A retry after a backoff, while attempts are left.
- * - Then the error goes to the body.
- * - But the task becomes _stuck_, and waits for an operator, if it is an undo, or if its effect is
- *   _uncertain_ and matters: it has an undo, or is a transaction.
+ * An error that reaches the body may undo the whole run, so an outage alone must never send one:
+ *
+ * - A task without `attempts` is retried for 12 hours, and is then _stuck_: it waits for an operator.
+ * - The error goes to the body if it forbids a retry, or if the step's `attempts` are used up.
+ * - Even then the task is stuck if it is an undo, or if its effect is _uncertain_ and matters: it has
+ *   an undo, or is a transaction.
  *
  * A _task_ is a step or its undo. A _loss_ is an attempt during which the host crashed. A task with
  * several in a row is a _suspect_, and runs apart from others. If it crashes a host even then, it
@@ -24,12 +26,12 @@ import {
   isolationOf,
   setAsideReason,
 } from "../../../shared/calls/suspects.ts";
-import { hasUnknownOutcome } from "../../../shared/calls/unknown_outcome.ts";
+import { hasUnknownOutcome, isAnswerGone } from "../../../shared/calls/unknown_outcome.ts";
 import { shortageDelayMs, shortageRetryMs } from "../../../shared/node/memory_shortage.ts";
-import { isCancelled, needsCertainty } from "./cancellation.ts";
+import { isCancelled } from "./cancellation.ts";
 import { storedError } from "../state/values.ts";
 import { maxTime, type Progress } from "../state/records.ts";
-import { isUndo, type Task, type TaskOwner } from "./task.ts";
+import { isUndo, type Task, taskLabel, type TaskOwner } from "./task.ts";
 import { logProblem } from "./logging.ts";
 
 /**
@@ -56,6 +58,8 @@ export interface Failure {
     | "moved"
     | "unrecorded";
   readonly error: unknown;
+  /** True if no retry can help, although nobody has decided that the task fails. */
+  readonly needsOperator?: boolean | undefined;
 }
 
 /** How an attempt has ended. */
@@ -64,7 +68,15 @@ export type AttemptEnd = Failure | {
   readonly value: Uint8Array | undefined;
 };
 
-const stepAttempts = 5;
+/** How long a task without `attempts` is retried, in ms. Its idempotency keys hold for longer. */
+const retryForMs = 12 * 3_600_000;
+/** The longest wait between its attempts, so that it goes on soon after an outage or a fix, in ms. */
+const maxBackoffMs = 300_000;
+/** After this many attempts, health names such a task, and it stops if nobody waits for it. */
+const fewAttempts = 5;
+/** How long health names it beyond the time of its next attempt, in ms. */
+const reportMarginMs = 60_000;
+/** The attempts of an undo whose step has `attempts`. */
 const undoAttempts = 10;
 const defaultBackoffMs = 1000;
 /** How often a transaction that has no attempts left asks whether its last one has committed. */
@@ -76,14 +88,25 @@ const maxReasonLength = 500;
 /** Classifies an error that a step has thrown. */
 export function failureOf(error: unknown): Failure {
   const { code, nonRetryable } = partsOf(error, "code", "nonRetryable");
+  if (isAnswerGone(error)) return { kind: "unrecorded", error, needsOperator: true };
   if (nonRetryable === true || code === "application") return { kind: "fatal", error };
   if (retryLaterOf(error, 0) !== undefined) return { kind: "postponed", error };
   return { kind: hasUnknownOutcome(error) ? "unknown" : "failed", error };
 }
 
-/** Returns how often a task's function may run. */
+/** Returns how often a task's function may run. It is `Infinity` if only time limits that. */
 export function attemptsOf(task: Task): number {
-  return isUndo(task) ? undoAttempts : task.spec.options?.attempts ?? stepAttempts;
+  const attempts = task.spec.options?.attempts;
+  if (attempts === undefined) return Infinity;
+  return isUndo(task) ? undoAttempts : attempts;
+}
+
+/** True if a step that has lost a race gets no further attempt, until the body awaits it again. */
+export function isPausedLoser(task: Task): boolean {
+  const { isLoser, progress: { attempts, isStuck, isUncertain, node }, step: { target } } = task;
+  if (!isLoser || isUncertain || node !== undefined) return false;
+  if (isStuck) return true;
+  return target === undefined && attemptsOf(task) === Infinity && attempts >= fewAttempts;
 }
 
 /** True if a task may run twice. A step with `attempts: 1` never does. */
@@ -135,7 +158,8 @@ export function noteFailure(
   const { parts } = workflow;
   const { progress, progress: { failures = [], node = parts.node } } = task;
   const reason = storedError(error).message.slice(0, maxReasonLength);
-  progress.failures = [...failures, { node, reason, at: store.time }].slice(-maxFailures);
+  const since = (progress.attempts > 1 ? failures.at(-1)?.since : undefined) ?? store.time;
+  progress.failures = [...failures, { node, reason, at: store.time, since }].slice(-maxFailures);
   endAttempt(progress);
   workflow.attempts.failed++;
   const fields = { step: task.step.name, ...errorFields(error) };
@@ -175,58 +199,71 @@ function postpone({ store, record }: TaskOwner, { step, progress }: Task, delayM
   store.saveStep(record, step);
 }
 
-/** True if a task may have taken effect after this failure, and the run needs to know. */
-function isUncertainAfter({ record }: TaskOwner, task: Task, kind: Failure["kind"]): boolean {
-  if (kind === "fatal" || !needsCertainty(record, task)) return false;
+/** True if a task may have taken effect after this failure. */
+function isUncertainAfter({ spec, progress }: Task, kind: Failure["kind"]): boolean {
+  if (kind === "fatal") return false;
   const hadNoEffect = kind === "failed" || kind === "postponed" || kind === "aborted";
   if (!hadNoEffect) return true;
-  // A refused connection says nothing about an earlier attempt, whose effect would need its undo.
-  const { spec, step, progress } = task;
-  return Boolean(progress.isUncertain && step.hasUndo && spec.kind !== "transaction");
+  // A refused connection says nothing about an earlier attempt. Only a transaction can look that up.
+  return progress.isUncertain === true && spec.kind !== "transaction";
 }
 
 /** Stores a failed attempt and its consequence. */
-export function recordFailure(owner: TaskOwner, task: Task, { kind, error }: Failure): void {
+export function recordFailure(owner: TaskOwner, task: Task, failure: Failure): void {
   const { progress } = task;
-  const postponedMs = postponementMs(owner, task, { kind, error });
+  const { kind, error } = failure;
+  const postponedMs = postponementMs(owner, task, failure);
   const isPostponed = postponedMs !== undefined;
   const isCleanAbort = kind === "aborted" && !progress.isUncertain;
   if (isPostponed || isCleanAbort) endAttempt(progress);
   else noteFailure(owner, task, error);
   // An attempt that has ended by itself breaks a series of crashes.
   if (kind !== "interrupted" && kind !== "moved") progress.losses = undefined;
-  progress.isUncertain = isUncertainAfter(owner, task, kind) || undefined;
+  progress.isUncertain = isUncertainAfter(task, kind) || undefined;
+  // A task that asks for a later run is working, so its next failure begins a new series.
+  if (kind === "postponed") delete progress.failures?.at(-1)?.since;
   if (isPostponed) return postpone(owner, task, postponedMs);
-  if (mayRetry(task, kind)) progress.dueAt = nextAttemptTime(owner, task, { kind, error });
-  else if (needsOperator(task)) progress.isStuck = true;
-  else return owner.settle(task, { error: storedError(error) });
+  const next = nextAfter(owner, task, failure);
+  if (next === "fail") return owner.settle(task, { error: storedError(error) });
+  if (next === "stuck") progress.isStuck = true;
+  else scheduleRetry(owner, task, failure);
   owner.store.saveStep(owner.record, task.step);
 }
 
-function mayRetry(task: Task, kind: Failure["kind"]): boolean {
-  if (kind === "fatal" || kind === "unrecorded") return false;
-  const { spec, progress } = task;
-  const mayHaveCommitted = spec.kind === "transaction" && progress.isUncertain;
-  return progress.attempts < attemptsOf(task) + (mayHaveCommitted ? commitChecks : 0);
+function nextAfter(owner: TaskOwner, task: Task, failure: Failure): "retry" | "fail" | "stuck" {
+  const { spec, step, progress, progress: { isUncertain = false } } = task;
+  const effectMatters = step.hasUndo === true || spec.kind === "transaction";
+  const end = isUndo(task) || (isUncertain && effectMatters) ? "stuck" : "fail";
+  if (failure.needsOperator) return "stuck";
+  if (failure.kind === "fatal" || failure.kind === "unrecorded") return end;
+
+  const checks = spec.kind === "transaction" && isUncertain ? commitChecks : 0;
+  if (attemptsOf(task) !== Infinity) {
+    return progress.attempts < attemptsOf(task) + checks ? "retry" : end;
+  }
+  const isUnwanted = isCancelled(owner.record, task) || task.isAbandoned || task.isLoser;
+  if (isUnwanted) {
+    // Without an effect to find out, the run drops or pauses it before its next attempt.
+    return isUncertain && progress.attempts >= fewAttempts + checks ? end : "retry";
+  }
+  const since = progress.failures?.at(-1)?.since ?? owner.store.time;
+  return owner.store.time - since < retryForMs ? "retry" : "stuck";
 }
 
-/** An attempt that its host's end has interrupted is repeated without a backoff. */
-function nextAttemptTime(
-  { store, workflow }: TaskOwner,
-  { spec, progress }: Task,
-  { kind, error }: Failure,
-): number {
+function scheduleRetry(owner: TaskOwner, task: Task, { kind, error }: Failure): void {
+  const { store, workflow, record } = owner;
+  const { spec, progress, progress: { attempts } } = task;
+  const random = workflow.parts.host.random();
   const initialMs = parseDuration(spec.options?.backoff ?? defaultBackoffMs);
-  const waitMs = retryLaterOf(error, store.time)?.delayMs ??
-    retryDelayMs(initialMs, progress.attempts, workflow.parts.host.random());
-  return store.time + (kind === "interrupted" ? 0 : Math.ceil(waitMs));
-}
-
-/**
- * True if a task without further attempts becomes stuck, and does not give its error to the body.
- */
-function needsOperator(task: Task): boolean {
-  if (isUndo(task)) return true;
-  const effectMatters = task.step.hasUndo === true || task.spec.kind === "transaction";
-  return task.progress.isUncertain === true && effectMatters;
+  const isLongSeries = attemptsOf(task) === Infinity && attempts >= fewAttempts;
+  // A backoff of 0 must not make a busy loop of a series without a limit.
+  const backoffMs = isLongSeries
+    ? retryDelayMs(Math.max(initialMs, defaultBackoffMs), attempts, random, maxBackoffMs)
+    : retryDelayMs(initialMs, attempts, random);
+  // An attempt that its host's end has interrupted is repeated without a backoff.
+  const waitMs = kind === "interrupted" ? 0 : retryLaterOf(error, store.time)?.delayMs ?? backoffMs;
+  progress.dueAt = store.time + Math.ceil(waitMs);
+  if (!isLongSeries) return;
+  const untilMs = workflow.parts.host.now() + waitMs + reportMarginMs;
+  workflow.failingTask = { id: record.id, label: taskLabel(task), untilMs };
 }

@@ -91,7 +91,7 @@ export async function sendToQueue(owner: TaskOwner, task: Task): Promise<undefin
 
 /** Converts a job's outcome to what its step stores until the body gets it. */
 export function replyOfJob(queue: string, outcome: JobOutcome, now: number): StepRecord["reply"] {
-  const { id, state, result, reason, isUncertain } = outcome;
+  const { id, state, result, reason, isUncertain, isExhausted } = outcome;
   const at = Math.min(outcome.at, now);
   if (state === "completed") return { value: result, at };
   const job = `the job ${JSON.stringify(id)} of "${queue}"`;
@@ -103,16 +103,22 @@ export function replyOfJob(queue: string, outcome: JobOutcome, now: number): Ste
   const error = state === "failed"
     ? new MycnetError("job_failed", `${job} has failed ${reason}`)
     : new MycnetError("cancelled", `${job} was cancelled`);
-  return { error: storedError(error), isUncertain, at };
+  return { error: storedError(error), isUncertain, isExhausted, at };
 }
 
 /** Returns how a job with a stored reply has ended. It is a promise only if its schema needs one. */
 export function endOfJob(task: Task): AttemptEnd | Promise<AttemptEnd> {
-  const { value, error, isUncertain } = task.step.reply!;
+  const { value, error, isUncertain, isExhausted } = task.step.reply!;
+  const { name, queue: { output, attempts } } = queueOf(task);
   if (error !== undefined) {
-    return { kind: isUncertain ? "unrecorded" : "fatal", error: restoredError(error) };
+    // Nobody has decided that the default number of attempts is a reason to undo a run.
+    const needsOperator = isExhausted && attempts === undefined;
+    return {
+      kind: isUncertain ? "unrecorded" : "fatal",
+      error: restoredError(error),
+      needsOperator,
+    };
   }
-  const { name, queue: { output } } = queueOf(task);
   if (output === undefined) return completion(task, undefined);
   const unrecorded = (error: unknown): AttemptEnd => ({ kind: "unrecorded", error });
   const endOf = (parsed: SchemaResult<unknown>): AttemptEnd =>

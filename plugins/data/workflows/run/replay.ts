@@ -52,6 +52,7 @@ class ReachedStep implements Task {
   declare isReplaced?: boolean;
   declare isAbandoned?: true;
   declare isUnawaited?: boolean;
+  declare isLoser?: boolean;
 
   constructor(spec: StepSpec, step: StepRecord) {
     this.spec = shortLived(spec);
@@ -345,7 +346,7 @@ export class Replay {
   #endIfFinished(): void {
     if (this.#returned === undefined) return;
     if (!this.#hasOldRules) {
-      this.branches.abandonLosers();
+      this.branches.abandon();
       if (this.branches.hasUnfinishedStep) return;
     }
     this.end ??= this.#returned;

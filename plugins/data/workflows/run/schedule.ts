@@ -3,7 +3,13 @@
  * tasks it still needs once its body has ended. They are pure functions of the stored records.
  */
 import { decode } from "@mycnet/protocols/codec";
-import { type InboxEntry, isRollingBack, mayHaveEffect, type RunRecord } from "../state/records.ts";
+import {
+  type InboxEntry,
+  isRollingBack,
+  latestFailure,
+  mayHaveEffect,
+  type RunRecord,
+} from "../state/records.ts";
 import { isCancelled, mustFinish } from "./cancellation.ts";
 import { isIgnored, isUndo, type JobWatch, type Task, taskLabel } from "./task.ts";
 
@@ -24,8 +30,8 @@ export function isWithdrawn(run: RunRecord, task: Task): boolean {
 /** Returns when a task is due, or `Infinity` if it waits for a signal, a reply or an operator. */
 export function dueTime(run: RunRecord, task: Task, now: number, shard: StepWatch): number {
   const { spec: { kind }, step, step: { reply, sent }, progress: { isStuck, dueAt } } = task;
-  if (isStuck) return Infinity;
   if (isWithdrawn(run, task)) return now;
+  if (isStuck) return Infinity;
   // An outcome that has arrived is due at its own time, so that it wins against a later deadline.
   const arrivedAt = reply?.at ?? signalFor(run, task)?.at;
   if (arrivedAt !== undefined) return Math.min(arrivedAt, now);
@@ -89,6 +95,7 @@ export function undoOf({ spec, step }: Task): Task {
 
 /** Says why a task needs an operator. */
 export function stuckReason(task: Pick<Task, "step" | "progress">): string {
-  const problem = isUndo(task) ? "has failed" : "may or may not have taken effect";
-  return `${taskLabel(task)} ${problem}: ${task.progress.failures!.at(-1)!.reason}`;
+  const isUnknown = !isUndo(task) && task.progress.isUncertain;
+  const problem = isUnknown ? "may or may not have taken effect" : "has failed";
+  return `${taskLabel(task)} ${problem}: ${latestFailure(task.progress)}`;
 }

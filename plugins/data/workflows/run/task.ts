@@ -76,6 +76,8 @@ export interface Task {
   isUnawaited?: boolean;
   /** True if its branch has ended with the body, which never gets its outcome. See branches.ts. */
   isAbandoned?: true;
+  /** True while it has lost a race, and nothing awaits it. */
+  isLoser?: boolean;
 }
 
 /** The outcomes of one queue's jobs, as a run sees them. See host/job_feed.ts. */
@@ -143,6 +145,10 @@ export interface WorkflowContext {
   readonly finished: Record<string, number>;
   /** True once the log has said that a body races signals. */
   hasWarnedOfSignals: boolean;
+  /** The latest step or undo that keeps failing, with its run's id. Health names it until a time. */
+  failingTask:
+    | { readonly id: string; readonly label: string; readonly untilMs: number }
+    | undefined;
   /** Shows a failed request in the node's health for a while. */
   report(problem: string): void;
 }

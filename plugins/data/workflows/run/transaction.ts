@@ -139,8 +139,8 @@ function failureOfTransaction(thrown: unknown, state: AttemptState): AttemptEnd 
   // The result cannot be encoded, and that of another attempt would fail in the same way.
   if (isEncodingResult) return { kind: "fatal", error };
   // The transaction has not committed, whatever has become of a call in it.
-  const { kind } = failureOf(error);
-  return { kind: kind === "unknown" ? "failed" : kind, error };
+  const failure = failureOf(error);
+  return failure.kind === "unknown" ? { kind: "failed", error } : failure;
 }
 
 /** Waits until an earlier attempt's databases have its changes, which the next step may read. */

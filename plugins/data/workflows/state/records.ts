@@ -34,12 +34,21 @@ export interface Outcome {
   isUncertain?: boolean | undefined;
 }
 
+/** An entry of a step's timeline. */
+export interface FailedAttempt {
+  readonly node: string;
+  readonly reason: string;
+  readonly at: number;
+  /** The time of the first failure of its series. */
+  since?: number;
+}
+
 /** The attempts and the outcome of a step, or of its undo. */
 export interface Progress extends Outcome {
   attempts: number;
   /** Set while an attempt runs. So the next primary knows that one was interrupted. */
   node?: string | undefined;
-  failures?: { readonly node: string; readonly reason: string; readonly at: number }[] | undefined;
+  failures?: FailedAttempt[] | undefined;
   /** The end of its wait or backoff. */
   dueAt?: number | undefined;
   isStuck?: boolean | undefined;
@@ -57,6 +66,13 @@ export interface Progress extends Outcome {
 export interface Target {
   readonly name: string;
   readonly id: string;
+}
+
+/** The outcome of a job or a child. */
+interface Reply extends Outcome {
+  readonly at: number;
+  /** See `JobOutcome.isExhausted`. */
+  readonly isExhausted?: boolean | undefined;
 }
 
 /** One step. A replay finds it by its name. */
@@ -94,7 +110,7 @@ export interface StepRecord extends Progress {
   /** The last request that the target has accepted. */
   sent?: "start" | "cancel" | undefined;
   /** The outcome of the child or job, until it becomes the step's. */
-  reply?: (Outcome & { readonly at: number }) | undefined;
+  reply?: Reply | undefined;
   /** The target's epoch, an id that a restore changes, when it was told to report its outcome. */
   watchEpoch?: string | undefined;
   /** The id of the reply that the sender of its signal waits for. */
@@ -239,6 +255,7 @@ export function isUnstored(step: StepRecord): boolean {
 /** True if a step has taken effect, or may have. */
 export function mayHaveEffect(step: StepRecord): boolean {
   if (step.endedAt !== undefined) return step.error === undefined;
+  if (step.isStuck) return step.isUncertain === true;
   return Boolean(step.node ?? step.target ?? step.isUncertain);
 }
 
@@ -270,6 +287,11 @@ export function unhandledFailures(run: RunRecord, steps: readonly StepRecord[]):
     if (!hasTimedOut(step) && !step.error) return false;
     return thrown.has(step.index) || step.isLate || step.order! >= outcomesActedOn;
   });
+}
+
+/** Returns the reason of a task's latest failure. A planned move leaves none in the timeline. */
+export function latestFailure({ failures }: Progress): string {
+  return failures?.at(-1)?.reason ?? "its attempt was interrupted";
 }
 
 /** Returns the changes with which a step takes effect again, under a new key. */
