@@ -123,7 +123,8 @@ export const errorCodes = {
   /** An awaited workflow run has failed. */
   run_failed: "Fix the cause, and resume the run with `mycnet workflows retry`.",
   /** A workflow run cannot go on without an operator. */
-  run_stuck: "Check what the step has done, and then run `mycnet workflows retry` or `skip`.",
+  run_stuck:
+    "Check what the step has done. Then run `mycnet workflows retry`, or `skip`, which may undo the run.",
   /** A workflow run has refused a signal. */
   signal_refused: "The run goes on. Change the signal as the reason says.",
   /** Another holder has the lock. */

@@ -17,9 +17,8 @@ const unsentTexts =
 /** True if the work that has thrown this error may have taken effect all the same. */
 export function hasUnknownOutcome(error: unknown): boolean {
   let isUnknown = false;
-  let cause = error;
-  for (let depth = 0; depth < maxCauses && cause !== undefined; depth++) {
-    const parts = partsOf(cause, "name", "code", "message", "syscall", "mayHaveRun", "cause");
+  for (const cause of causesOf(error)) {
+    const parts = partsOf(cause, "name", "code", "message", "syscall", "mayHaveRun");
     const { name, code, message, syscall, mayHaveRun } = parts;
     if (isCommitUnknown(code)) return true;
     // A shard may refuse a change after its handler has run, and then stores nothing.
@@ -31,20 +30,27 @@ export function hasUnknownOutcome(error: unknown): boolean {
     }
     isUnknown ||= matches(lostNames, name) || matches(lostNames, code) ||
       matches(lostMessages, message);
-    cause = parts.cause;
   }
   return isUnknown;
 }
 
 /** True if a keyed call has run and its answer is lost, so that no repeat can learn more. */
 export function isAnswerGone(error: unknown): boolean {
-  let cause = error;
-  for (let depth = 0; depth < maxCauses && cause !== undefined; depth++) {
-    const parts = partsOf(cause, "code", "cause");
-    if (parts.code === "answer_gone") return true;
-    cause = parts.cause;
+  return causesOf(error).some((it) => partsOf(it, "code").code === "answer_gone");
+}
+
+/** True if a call of the cluster says that it may have run. A keyed one goes on after an abort. */
+export function isUnfinishedCall(error: unknown): boolean {
+  const isCall = causesOf(error).some((it) => partsOf(it, "mayHaveRun").mayHaveRun === true);
+  return isCall && hasUnknownOutcome(error);
+}
+
+/** Yields an error and its causes. */
+function* causesOf(error: unknown): Generator<unknown> {
+  for (let depth = 0; depth < maxCauses && error !== undefined; depth++) {
+    yield error;
+    error = partsOf(error, "cause").cause;
   }
-  return false;
 }
 
 /** True for the code of an error after which a transaction may have committed. */

@@ -1,5 +1,6 @@
 // Async functions that have lost a race, or that the body does not await.
 import assert from "node:assert/strict";
+import { RetryLaterError } from "../../../mod.ts";
 import { sleep, test } from "./fixture.ts";
 
 const approval = async (run) => `by ${await run.signal("go")}`;
@@ -27,6 +28,32 @@ for (const [name, sequel] of Object.entries(sequels)) {
     assert.equal((await t.until("completed")).result, "by Ada");
   });
 }
+
+test("a wait that the body races itself takes its signal beside a loser", async (t) => {
+  await t.start(async (_, run) => {
+    const stop = run.signal("count");
+    await Promise.race([approval(run), patience(run)]);
+    const poll = run.step("poll", () => Promise.reject(new RetryLaterError("5s")));
+    return await Promise.race([stop, poll]);
+  });
+  await t.sim.run(12_000);
+  await t.run.signal("count", 7);
+  assert.equal((await t.until("completed")).result, 7);
+});
+
+test("a loser that is awaited again does not starve beside a loop of reminders", async (t) => {
+  await t.start(async (_, run) => {
+    const first = approval(run);
+    await Promise.race([first, patience(run)]);
+    void (async () => {
+      for (let round = 0;; round++) await patience(run, `round ${round}`);
+    })();
+    return await first;
+  });
+  await t.sim.run(12_000);
+  await t.run.signal("go", "Ada");
+  assert.equal((await t.until("completed")).result, "by Ada");
+});
 
 test("a helper that has lost starves no other branch's wait", async (t) => {
   await t.start(async (_, run) => {

@@ -1,6 +1,7 @@
 // Only a decision undoes a run: an error that forbids a retry, `attempts`, or an operator.
 import assert from "node:assert/strict";
-import { CallError, NonRetryableError, RetryLaterError } from "../../../mod.ts";
+import { z } from "zod";
+import { CallError, defineService, NonRetryableError, RetryLaterError } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, flow, queueOf, sleep, test, workflowOf } from "./fixture.ts";
 
@@ -160,6 +161,67 @@ test("a retry is refused if it would keep a result that follows an undone step",
   await t.run.retry();
   assert.match((await t.until("failed")).reason, /cannot be retried.*"record"/);
   assert.equal(t.ran.length, effects);
+});
+
+for (const kind of ["step", "job"]) {
+  test(`an aborted ${kind} whose keyed call goes on is undone`, async (t) => {
+    const jobs = queueOf();
+    const bank = defineService("bank", {
+      version: 1,
+      methods: { charge: { input: z.void(), output: z.void() } },
+    });
+    const charge = (idempotencyKey, signal) =>
+      t.node.client(bank).charge(undefined, { idempotencyKey, signal });
+    const options = { abortable: true, undo: t.effect("refund") };
+    t.node.serve(bank, { charge: () => sleep(3000).then(t.effect("charge")) });
+    t.node.work(jobs, (_, job) => charge(job.id, job.signal));
+    await t.start((_, run) =>
+      kind === "job"
+        ? run.job("charge", jobs, null, options)
+        : run.step("charge", (it) => charge(it.idempotencyKey, it.signal), options)
+    );
+    await t.sim.run(2000);
+    await t.run.cancel();
+    await t.until("cancelled");
+    assert.deepEqual(t.ran, ["charge", "refund"]);
+  });
+}
+
+const strictJobs = queueOf({ input: z.int() });
+const strictChild = workflowOf({ input: z.int() }, "child");
+const bugs = {
+  "a job's invalid input": (run) => run.job("next", strictJobs, "one"),
+  "an input that a child's host refuses": (run) =>
+    run.child("next", workflowOf({}, "child"), "one"),
+  "a transaction's result that cannot be stored": (run) =>
+    run.transaction("next", () => new URL("https://example.com")),
+};
+for (const [bug, next] of Object.entries(bugs)) {
+  test(`${bug} undoes nothing until the run is cancelled`, async (t) => {
+    await afterCharge(t, next, (node) => node.host(strictChild, () => {}));
+    assert.match((await t.until("stuck")).reason, /"next" has failed/);
+    assert.deepEqual(t.ran, ["charge"]);
+    await t.run.cancel();
+    await t.until("cancelled");
+  });
+}
+
+test("a loser that polls after a timeout does not keep its run alive", async (t) => {
+  let polls = 0;
+  const poll = () => Promise.reject(polls++ === 0 ? timeout() : new RetryLaterError("5s"));
+  await t.start((_, run) => Promise.race([run.step("poll", poll), run.sleep("deadline", "10s")]));
+  await t.until("completed");
+});
+
+test("a job that has lost a race and times out stops no run", async (t) => {
+  const jobs = queueOf();
+  await t.start(async (_, run) => {
+    await Promise.race([run.job("preview", jobs, null), run.sleep("patience", "1s")]);
+    await run.signal("go");
+  }, (node) => node.work(jobs, throwing(timeout())));
+  await t.sim.run(60_000);
+  await t.run.signal("go", null);
+  await t.until("completed");
 });
 
 const faults = ["outage", "lost answers", "crash", "deploy", "bug in a step", "bug in the body"];

@@ -175,3 +175,16 @@ test("a later job with the same id starts a run with other keys", async (it) => 
   }
   assert.equal(keys.size, 2);
 });
+
+test("a job that starts an undone run anew does not repeat its keys", async (it) => {
+  const keys = new Set();
+  it.node.host(billing, async (_, run) => {
+    await run.step("charge", (step) => void keys.add(step.idempotencyKey), { undo() {} });
+    throw new Error("sold out");
+  });
+  const run = it.node.workflow(billing, "b");
+  it.node.work(invoices, () => run.execute(null).finally(() => run.delete()));
+  await it.node.queue(invoices).add(null);
+  await it.sim.run(60_000);
+  assert.equal(keys.size, 5);
+});

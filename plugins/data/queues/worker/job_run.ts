@@ -38,7 +38,7 @@ import {
   type Span,
 } from "../../../../core/mod.ts";
 import { asStoredWork } from "../../../shared/calls/stored_work.ts";
-import { hasUnknownOutcome } from "../../../shared/calls/unknown_outcome.ts";
+import { hasUnknownOutcome, isUnfinishedCall } from "../../../shared/calls/unknown_outcome.ts";
 import { lostFieldReason } from "../../../shared/fields/sent_fields.ts";
 import { shortageDelayMs } from "../../../shared/node/memory_shortage.ts";
 import { encodeValue } from "../../shared/jobs.ts";
@@ -253,7 +253,9 @@ export class JobRun {
     if (later !== undefined) return { kind: "failed", reason, later };
     // Only an error that forbids a retry overrides the outcome of an abort.
     const forbidsRetry = partsOf(error, "nonRetryable").nonRetryable === true;
-    if (this.#abortOutcome !== undefined && !forbidsRetry) return this.#abortOutcome;
+    if (this.#abortOutcome !== undefined && !forbidsRetry) {
+      return isUnfinishedCall(error) ? asUncertain(this.#abortOutcome) : this.#abortOutcome;
+    }
     // After a refused result, another attempt would repeat the effects, and fail in the same way.
     const kind = forbidsRetry || stage === "result" ? "fatal" : "failed";
     if (kind === "failed" && queue.attempts !== 1) {
@@ -297,7 +299,7 @@ export class JobRun {
 }
 
 /**
- * Marks the outcome of a handler that has returned after an abort, with any part of its work done.
+ * Marks the outcome of an aborted handler that may have done any part of its work.
  */
 function asUncertain(outcome: Outcome): Outcome {
   return outcome.kind === "released" ? { kind: "released", isUncertain: true } : outcome;

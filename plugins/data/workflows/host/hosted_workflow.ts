@@ -204,7 +204,9 @@ export class HostedWorkflow implements WorkflowContext {
     if (missing) return this.#describeMissing(Number(missing));
     const state = this.#describeState("stuck") ?? this.#describeState("blocked");
     const { problem, untilMs = 0 } = this.#reported ?? {};
-    return state ?? (this.parts.host.now() < untilMs ? problem : this.#describeFailingTask());
+    const reported = this.parts.host.now() < untilMs ? problem : undefined;
+    const findings = [state ?? reported, this.#describeFailingTask()];
+    return findings.filter((it) => it !== undefined).join("; ") || undefined;
   }
 
   #describeFailingTask(): string | undefined {

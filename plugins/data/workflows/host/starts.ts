@@ -5,7 +5,7 @@ import { shortDigest } from "../../../shared/calls/gateway_client.ts";
 import { formatTraceparent } from "../../../shared/calls/tracing.ts";
 import type { RunRecord } from "../state/records.ts";
 import { probe } from "../run/probe.ts";
-import { versionFrom, type WorkflowContext } from "../run/task.ts";
+import { versionFrom } from "../run/task.ts";
 import { fieldsOfCall, sourceOfCall } from "../requests/sent_fields.ts";
 import {
   acceptedValue,
@@ -77,16 +77,17 @@ export function checkSameInput(call: Call, run: RunRecord, request: StartRequest
 
 /** Like `newRun`, for an input that is already checked. */
 export function newRunRecord(
-  { runs: { store, workflow }, id }: RunRef,
+  ref: RunRef,
   version: number,
   input: StoredValue,
   { source, ...origin }: Origin,
 ): RunRecord {
+  const { runs: { store, workflow }, id } = ref;
   const trace = workflow.parts.tracing.outgoing();
   return {
     id,
     number: store.nextNumber(),
-    seed: seedOf(workflow, id, origin.parent, source),
+    seed: seedOf(ref, origin.parent, source),
     version,
     input: input.bytes,
     inputFields: input.fields,
@@ -101,15 +102,16 @@ export function newRunRecord(
 
 /** Returns the seed of a new run's idempotency keys. A start that a restore repeats gets the same. */
 function seedOf(
-  { name, parts }: WorkflowContext,
-  id: string,
+  { runs: { store, workflow: { name, parts } }, id }: RunRef,
   parent: RunRecord["parent"],
   source: string | undefined,
 ): string {
   // A child's seed includes its parent's retries. If the child has expired before a retry, its
   // successor must not reuse the idempotency keys of the undone steps.
   if (parent !== undefined) return hashOf(parent.key, parent.retries);
-  const seed = source === undefined ? parts.host.id() : hashOf(source, name, id);
+  // The same job may start the id again after a run was undone, whose keys name refunded charges.
+  const undone = source && store.meta.hasUndoneSeeds && store.replies.undoneSeed(id);
+  const seed = source === undefined ? parts.host.id() : hashOf(source, name, id, undone);
   return probe?.seed?.(name, id, seed) ?? seed;
 }
 

@@ -622,7 +622,9 @@ export class ActiveRun implements TaskOwner {
       const uncertain = this.steps.find((it) => it.isUncertain);
       ending.isUncertain = uncertain === undefined ? undefined : true;
       if (uncertain !== undefined && this.#undos.length > 0) {
-        const reason = stuckReason({ step: uncertain, progress: uncertain });
+        const cause = stuckReason({ step: uncertain, progress: uncertain });
+        const reason =
+          `the run is to end as ${ending.state}, but nothing is undone yet, since ${cause}`;
         return this.#stopRunning("stuck", { reason });
       }
     }

@@ -50,6 +50,7 @@ export class Branches {
   #reached = 0;
   /** The origin that new steps inherit from the latest outcome. It is infinite if there is none. */
   #turnOrigin = Infinity;
+  #hasSleptSinceRace = false;
 
   /** The number of steps that the body has reached. */
   get reached(): number {
@@ -86,8 +87,9 @@ export class Branches {
    * True if a wait must leave its signal stored, because it may be inside a function that has lost
    * a race, and the body has gone on. The body's next wait would miss that signal.
    *
-   * The wait may also be that of another branch, which must not starve. So unless the losers have
-   * all doubtful steps to themselves, it is held back only while a step or transaction runs.
+   * The wait must not starve, since it may be another branch's, or the body may await the loser
+   * again. So it is held back while a step or transaction runs. Other work holds it only if the
+   * losers have all doubtful steps to themselves, and only until a sleep has ended.
    */
   holdsBack(wait: Task): boolean {
     // A new race may have a loser among its members, which is then awaited again.
@@ -97,9 +99,9 @@ export class Branches {
     const doubtful = open.filter((it) => this.#mayHaveLost(it.origin));
     if (!doubtful.some((it) => it.task === wait)) return false;
     const losers = new Set(this.#losers.filter((it) => it.isPending).map((it) => it.promise));
-    const isSurelyLoser = doubtful.length <= losers.size;
+    const waitsForAll = doubtful.length <= losers.size && !this.#hasSleptSinceRace;
     const later = open.filter((it) => !this.#mayHaveLost(it.origin) && isAwaited(it));
-    return later.some(({ task }) => isSurelyLoser || needsRun(task));
+    return later.some(({ task }) => waitsForAll || needsRun(task));
   }
 
   /** The body has reached a step. */
@@ -111,7 +113,8 @@ export class Branches {
 
   /** Called when the body gets the outcome of a step. */
   deliver(promise: Promise<unknown>): void {
-    const origin = this.#open.get(promise)?.origin ?? Infinity;
+    const { origin = Infinity, task } = this.#open.get(promise) ?? {};
+    if (task?.spec.kind === "sleep") this.#hasSleptSinceRace = true;
     this.#turnOrigin = this.#mayHaveLost(origin) ? origin : Infinity;
     this.#open.delete(promise);
   }
@@ -122,6 +125,13 @@ export class Branches {
     if (step === undefined) return;
     step.hasLostRace = true;
     step.task.isLoser = !step.isWanted;
+  }
+
+  /** Notes that the running code awaits a wait. Unless that code is a loser's, the wait is none. */
+  claimWait(promise: Promise<unknown>): void {
+    const wait = this.#open.get(promise);
+    if (wait === undefined || this.#mayHaveLost(this.#turnOrigin)) return;
+    wait.origin = Math.max(wait.origin, this.#reached - 1);
   }
 
   /** Notes whether anything awaits a step. */
@@ -137,6 +147,7 @@ export class Branches {
    * @param reached the number of reached steps at that end.
    */
   loseBranch(promise: Promise<unknown>, reached: number): void {
+    this.#hasSleptSinceRace = false;
     const loser = { promise, reached, isPending: true };
     const end = (): void => {
       loser.isPending = false;

@@ -103,10 +103,16 @@ export function attemptsOf(task: Task): number {
 
 /** True if a step that has lost a race gets no further attempt, until the body awaits it again. */
 export function isPausedLoser(task: Task): boolean {
-  const { isLoser, progress: { attempts, isStuck, isUncertain, node }, step: { target } } = task;
-  if (!isLoser || isUncertain || node !== undefined) return false;
-  if (isStuck) return true;
-  return target === undefined && attemptsOf(task) === Infinity && attempts >= fewAttempts;
+  const { isLoser, step, progress: { attempts, isStuck, isUncertain, node } } = task;
+  if (!isLoser || node !== undefined) return false;
+  if (isStuck) return !(isUncertain && effectMatters(task));
+  if (isUncertain || step.target !== undefined) return false;
+  return attemptsOf(task) === Infinity && attempts >= fewAttempts;
+}
+
+/** True if a run cannot go on without knowing whether a step has taken effect. */
+function effectMatters({ step, spec }: Task): boolean {
+  return step.hasUndo === true || spec.kind === "transaction";
 }
 
 /** True if a task may run twice. A step with `attempts: 1` never does. */
@@ -185,8 +191,8 @@ function postponementMs(
   { kind, error }: Failure,
 ): number | undefined {
   if (kind === "moved") return 0;
-  // A cancelled task must run out of attempts, or it could keep its run from ending.
-  if (isCancelled(record, task)) return undefined;
+  // An unwanted task must run out of attempts, or it could keep its run from ending.
+  if (isCancelled(record, task) || task.isAbandoned) return undefined;
   if (kind === "postponed") return retryLaterOf(error, store.time)?.delayMs ?? shortageRetryMs;
   if (kind !== "failed" || !isRepeatable(task)) return undefined;
   const work = `${workflow.name}/${record.id}/${task.step.name}`;
@@ -231,9 +237,8 @@ export function recordFailure(owner: TaskOwner, task: Task, failure: Failure): v
 }
 
 function nextAfter(owner: TaskOwner, task: Task, failure: Failure): "retry" | "fail" | "stuck" {
-  const { spec, step, progress, progress: { isUncertain = false } } = task;
-  const effectMatters = step.hasUndo === true || spec.kind === "transaction";
-  const end = isUndo(task) || (isUncertain && effectMatters) ? "stuck" : "fail";
+  const { spec, progress, progress: { isUncertain = false } } = task;
+  const end = isUndo(task) || (isUncertain && effectMatters(task)) ? "stuck" : "fail";
   if (failure.needsOperator) return "stuck";
   if (failure.kind === "fatal" || failure.kind === "unrecorded") return end;
 

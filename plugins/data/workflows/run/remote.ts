@@ -72,7 +72,9 @@ function storeTarget({ store, record }: TaskOwner, { spec, step }: Task): void {
 /** Only a start that was never accepted can be refused for good. Other requests are repeated. */
 function failureOfRequest({ step }: Task, error: unknown): AttemptEnd {
   const isRefused = step.sent === undefined && hasTrait(error, "badRequest");
-  return { kind: isRefused ? "fatal" : "failed", error };
+  if (!isRefused) return { kind: "failed", error };
+  // An input is refused for a bug or in a deploy. Only an id that is taken is the body's business.
+  return { kind: "fatal", error, needsOperator: codeOf(error) !== "already_exists" };
 }
 
 /** @param end undefined if the target has accepted the request. */

@@ -17,6 +17,7 @@ import {
   type StepEmitter,
 } from "../../../../core/mod.ts";
 import { asStoredWork } from "../../../shared/calls/stored_work.ts";
+import { isUnfinishedCall } from "../../../shared/calls/unknown_outcome.ts";
 import { idempotencyKeyOf } from "../state/values.ts";
 import { cancelledError } from "./cancellation.ts";
 import { type AttemptEnd, failureOf } from "./failures.ts";
@@ -128,9 +129,10 @@ export class RunningAttempt {
   }
 }
 
-/** An attempt that was asked to abort and then throws has had no effect. */
+/** An attempt that was asked to abort and then throws has had no effect, unless its error says so. */
 function asAborted(task: Task, end: AttemptEnd): AttemptEnd {
   if (end.kind === "completed" || end.kind === "unrecorded") return end;
+  if (isUnfinishedCall(end.error)) return end;
   return { kind: "aborted", error: cancelledError(task) };
 }
 

@@ -50,8 +50,9 @@ export class SignalWaits {
     return BodyPromise.ofWait(this.#branches, result(), (isWanted) => {
       if (hasEnded) return;
       task.isUnawaited = !isWanted;
-      if (isWanted) this.#want(task);
-      else this.#wanted.delete(task);
+      if (!isWanted) return void this.#wanted.delete(task);
+      this.#branches.claimWait(outcome);
+      this.#want(task);
     });
   }
 

@@ -137,7 +137,7 @@ function failureOfTransaction(thrown: unknown, state: AttemptState): AttemptEnd 
   const mayHaveCommitted = earlierAttempts !== "uncommitted" || isCommitUnknown(codeOf(error));
   if (mayHaveCommitted) return { kind: "unknown", error };
   // The result cannot be encoded, and that of another attempt would fail in the same way.
-  if (isEncodingResult) return { kind: "fatal", error };
+  if (isEncodingResult) return { kind: "fatal", error, needsOperator: true };
   // The transaction has not committed, whatever has become of a call in it.
   const failure = failureOf(error);
   return failure.kind === "unknown" ? { kind: "failed", error } : failure;

@@ -1,15 +1,19 @@
 /**
- * The rows that remember a signal for a day, even beyond the end of its run. A row has one of two
- * uses:
+ * The rows that remember something for a while, even beyond the end of its run. A row has one of
+ * three uses:
  *
  * - It holds the reply to a signal. Its key is the _ticket_ with which the sender polls for it.
  * - It holds a signal's idempotency key that no longer fits into the run's row
  *   (../host/signal_keys.ts).
+ * - It holds the seed of a run that was undone and deleted (../host/starts.ts).
  */
 import { ordered, type Table } from "../../shards/engines/table.ts";
+import { hashOf } from "./values.ts";
 
 /** How long a sender can fetch its reply, from its request on, in ms. */
 const keepMs = 24 * 3_600_000;
+/** How long the seed of an undone run is kept, in ms. */
+const keepSeedMs = 30 * keepMs;
 
 /** The row `reply/<ticket>`. */
 export interface Reply {
@@ -22,6 +26,7 @@ export interface Reply {
   readonly refusal?: string | undefined;
   /** The entries of an idempotency key. See host/signal_keys.ts. */
   readonly keyEntries?: readonly string[] | undefined;
+  readonly undoneSeed?: string | undefined;
 }
 
 /** Returns the key of a reply's entry in the index by expiry. */
@@ -48,7 +53,19 @@ export class Replies {
 
   /** Notes that the sender of a signal waits for a reply, or keeps the entries of its key. */
   open(ticket: string, id: string, key?: Pick<Reply, "keyEntries">): void {
-    const reply = { id, expiresAt: this.#time() + keepMs, ...key };
+    this.#add(ticket, { id, expiresAt: this.#time() + keepMs, ...key });
+  }
+
+  /** Returns the seed of the latest run with an id that was undone and deleted. */
+  undoneSeed(id: string): string | undefined {
+    return this.get(hashOf("undone", id))?.undoneSeed;
+  }
+
+  keepUndoneSeed(id: string, undoneSeed: string): void {
+    this.#add(hashOf("undone", id), { id, expiresAt: this.#time() + keepSeedMs, undoneSeed });
+  }
+
+  #add(ticket: string, reply: Reply): void {
     this.#table.set(`reply/${ticket}`, reply);
     this.#table.insert(expiryRowOf(ticket, reply), [ticket, reply.expiresAt]);
   }

@@ -39,6 +39,7 @@ import { ordered, Table } from "../../shards/engines/table.ts";
 import {
   type InboxEntry,
   isFinished,
+  isRollingBack,
   type Progress,
   type RunRecord,
   runStates,
@@ -88,6 +89,8 @@ export interface Meta {
   hasSenders?: true | undefined;
   /** True once the shard has a row under `queue/`. */
   hasQueues?: true | undefined;
+  /** True once the shard has kept the seed of an undone run. */
+  hasUndoneSeeds?: true | undefined;
   /** True once a committed signal has come before its run. */
   hasEarlySignals?: true | undefined;
   /**
@@ -393,6 +396,10 @@ export class RunStore {
   }
 
   delete(run: RunRecord): void {
+    if (isRollingBack(run) && run.parent === undefined) {
+      this.replies.keepUndoneSeed(run.id, run.seed);
+      this.saveMeta({ hasUndoneSeeds: true });
+    }
     this.discardSteps(run);
     this.#unlist(run);
     for (const { row } of run.inbox ?? []) this.#table.set(`signal/${row}`, undefined);
