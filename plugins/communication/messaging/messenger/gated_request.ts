@@ -12,8 +12,8 @@ import {
 import { isFullFor } from "../../../shared/network/link_room.ts";
 
 /** Returns the gate that a request passes. Critical ones pass none. */
-export function gateOf(link: PeerLink, priority: Priority = "normal"): CallGate | undefined {
-  return priority === "critical" ? undefined : link.gate?.(priority);
+export function gateOf(link: PeerLink, priority: Priority | undefined): CallGate | undefined {
+  return priority === "critical" ? undefined : link.gate?.(priority ?? "normal");
 }
 
 /** True if a request need not wait. */
