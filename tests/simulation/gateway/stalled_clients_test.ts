@@ -58,9 +58,9 @@ scenario("a method's longer timeout lets a download pause", once, async (sim) =>
   assert.equal((await paused.bytes()).length, 100 * 65_536);
 });
 
-scenario("an upload waits for a place as long as for progress", once, async (sim) => {
+scenario("an upload waits for a place half as long as for progress", once, async (sim) => {
   const { send } = await start(sim);
-  const store = () => send("store?input=20", { method: "PUT", body: "text" });
+  const store = () => send("store?input=10", { method: "PUT", body: "text" });
   const answers = await Promise.all([store(), store(), store()]);
   assert.deepEqual(answers.map((it) => it.status).sort(), [200, 200, 429]);
   const { detail } = await answers.find((it) => !it.ok).json();

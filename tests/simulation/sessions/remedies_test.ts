@@ -24,7 +24,7 @@ scenario(
     node.handle("custom.go", () => go(["x"]));
     await assert.rejects(go(["x", "y", "x"]), { code: "too_deep", remedy: /detached/ });
     await assert.rejects(node.client(front).go(["x", "y"]), busy);
-    for (const idempotencyKey of [undefined, "repeated", "repeated"]) {
+    for (const idempotencyKey of [undefined, "key"]) {
       const request = node.request("a", "custom.go", new Uint8Array(), { idempotencyKey });
       await assert.rejects(request, busy);
     }

@@ -87,21 +87,25 @@ test("signals are validated, kept in order and deduplicated, and time out", asyn
 
 test("children, jobs and transactions return their results", async (t) => {
   const [child, jobs] = [workflowOf({ input: z.int() }, "child"), queueOf()];
-  await t.start((_, run) =>
-    Promise.all([
+  await t.start(async (_, run) => {
+    await run.signal("go");
+    return await Promise.all([
       run.child("c", child, 2, { id: "kid" }),
-      run.child("bad", child, "x").catch((it) => it.code),
+      run.child("bad", child, 1, { id: "taken" }).catch((it) => it.code),
       run.job("j", jobs, 3),
       run.transaction("t", async (tx) => (await tx.session(order, "o").place({ input: 0 }), 7)),
-    ]), (node) => {
+    ]);
+  }, (node) => {
     node.host(child, async (input, run) => input * await run.signal("count"));
     node.work(jobs, (it) => it * 10);
     hostOrders(node, jobs);
   });
+  await t.node.workflow(child, "taken").start(1);
+  await t.run.signal("go", null);
   await t.until("waiting");
   await t.restart();
   await t.node.workflow(child, "kid").signal("count", 4);
-  assert.deepEqual(await t.run.result(), [8, "invalid_argument", 30, 7]);
+  assert.deepEqual(await t.run.result(), [8, "already_exists", 30, 7]);
   assert.equal(await t.node.session(order, "o").count(), 1);
 });
 
