@@ -167,7 +167,7 @@ test("a second retry resumes parallel branches whose undone step failed in the f
   const [a, last] = [failsOn(2), failsOn(1)];
   await t.start(async (_, run) => {
     await Promise.all([
-      run.step("a", a, { undo() {} }).then(() => run.step("b", () => {})),
+      run.step("a", a, { undo() {} }).then(() => run.step("b", () => {}, { undo() {} })),
       run.step("slow", () => sleep(1000)),
     ]);
     await run.step("last", last);

@@ -51,8 +51,8 @@ test("a retry repeats the failed and the undone steps, and nothing else", async 
     await run.step("mail", t.effect("mail"));
     await run.step("charge", (it) => void keys.add(it.idempotencyKey), { undo() {} });
     return [
-      await run.step("s", needs(3)),
-      await run.job("j", jobs, 0),
+      await run.step("s", needs(3), { undo() {} }),
+      await run.job("j", jobs, 0, { undo() {} }),
       await run.child("c", child, 0),
     ];
   }, (node) => {
