@@ -93,20 +93,40 @@ export class CallWindow {
     const tookMs = nowMs - sentMs;
     this.#baseMs = Math.min(this.#baseMs, tookMs);
     const delayMs = Math.min(busyMs, tookMs - this.#baseMs);
-    const scale = (this.#baseMs + targetDelayMs) / (this.#baseMs + delayMs);
     if (delayMs <= targetDelayMs) {
       const hasNoQueue = delayMs < targetDelayMs / 4;
-      const grown = Math.min(unread, this.#limit) * (hasNoQueue ? 2 : Math.min(2, scale));
+      const grown = Math.min(unread, this.#limit) *
+        (hasNoQueue ? 2 : Math.min(2, this.#scaleFor(delayMs)));
       this.#limit = nowMs - this.#fullMs >= liftMs ? Infinity : Math.max(this.#limit, grown);
       this.#lateRun = undefined;
     } else if (this.#limit === minWindow) {
       this.#acceptSteadyDelay(tookMs, nowMs);
     } else if (sentMs >= this.#shrunkMs) {
       // The pings before the latest shrinking do not show its effect yet.
-      const calls = this.#limit === Infinity ? (this.#sent - position) / 2 : this.#limit;
-      this.#limit = Math.max(minWindow, calls * scale);
-      this.#shrunkMs = this.#fullMs = nowMs;
+      this.#shrink(position, delayMs, nowMs);
     }
+  }
+
+  /**
+   * Starts the limit if this side's own lag keeps a pong from being read. Without a limit, calls make
+   * that lag grow for seconds.
+   */
+  lagging(busyMs: number, nowMs: number): void {
+    const [oldest] = this.#pings;
+    if (this.#limit !== Infinity || oldest === undefined) return;
+    const delayMs = Math.min(busyMs, nowMs - oldest.sentMs - this.#baseMs);
+    if (delayMs > targetDelayMs) this.#shrink(oldest.position, delayMs, nowMs);
+  }
+
+  #shrink(position: number, delayMs: number, nowMs: number): void {
+    const calls = this.#limit === Infinity ? (this.#sent - position) / 2 : this.#limit;
+    this.#limit = Math.max(minWindow, calls * this.#scaleFor(delayMs));
+    this.#shrunkMs = this.#fullMs = nowMs;
+  }
+
+  /** Returns the factor on the calls in flight that would bring a delay to its target. */
+  #scaleFor(delayMs: number): number {
+    return (this.#baseMs + targetDelayMs) / (this.#baseMs + delayMs);
   }
 
   #acceptSteadyDelay(tookMs: number, nowMs: number): void {

@@ -103,3 +103,14 @@ Deno.test("a steady delay from a busy peer's other work limits calls only for a 
   path.run(6000, 1);
   assert.equal(path.run(1000, 1), 1);
 });
+
+Deno.test("an overdue pong starts the limit only if this side is behind", () => {
+  const window = new CallWindow(1);
+  window.send();
+  window.duePing(0);
+  for (let at = 0; at < 100; at++) window.send();
+  window.lagging(0, 500);
+  assert.ok(!window.isFull);
+  window.lagging(500, 500);
+  assert.ok(window.isFull);
+});

@@ -550,9 +550,7 @@ export class LinkMachine<Owner = undefined> {
         this.#peerClockMs = readPingClock(bytes, start, end);
         const id = readU32(bytes, start);
         if (followsCalls(id)) {
-          // A pong is also late if this side is slow to read it.
-          const peerBusyMs = end > start + 4 ? busyUnitMs * bytes[start + 4]! : 0;
-          const busyMs = peerBusyMs + (this.#busyMs?.() ?? 0);
+          const busyMs = end > start + 4 ? busyUnitMs * bytes[start + 4]! : 0;
           return this.#handler.callsRead?.(id - firstCallPingId, busyMs);
         }
         this.#lowWindow?.answered(id);

@@ -342,7 +342,7 @@ export interface LinkHandler<Owner = undefined> {
   health(status: HealthStatus, reason?: string): void;
   /** Reports a check's round-trip time in ms, or undefined if it timed out. */
   checked?(tookMs: number | undefined): void;
-  /** The peer has answered `LinkMachine.pingBehindCalls`. `busyMs` is the sum of both sides'. */
+  /** The peer has answered `LinkMachine.pingBehindCalls`, and has been behind for `busyMs`. */
   callsRead?(id: number, busyMs: number): void;
   /**
    * The peer sent a goodbye. The link is draining: finish in-flight exchanges and open no new ones.

@@ -141,6 +141,8 @@ export class SelfLink implements PeerLink {
       lane: () => emptyLane,
       isFull: () => false,
       isUsable: () => this.usable,
+      // With no network in between, all of a delay is this process's own.
+      busyMs: () => Infinity,
       exchanges: () => this.#exchanges.size,
       ping: (id) => void this.#ping(id),
     }, 0);
@@ -155,8 +157,7 @@ export class SelfLink implements PeerLink {
     for (let read = 0; read < readsPerPing; read++) {
       await new Promise<void>((resolve) => this.#setup.host.after(0, resolve));
     }
-    // With no network in between, all of the delay is this process's own.
-    this.#gates.answered(id, Infinity);
+    this.#gates.answered(id, 0);
   }
 
   get peer(): NodeDescription {

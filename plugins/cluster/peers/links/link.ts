@@ -168,6 +168,7 @@ export class Link implements ExchangeLink {
   #compression: LinkCompressor | undefined;
   /** Created by the first call. */
   #gates: LinkGates | undefined;
+  readonly #busyMs: () => number;
   #isWan = false;
   readonly #hasCertificate: boolean;
   #policyListener: Disposable | undefined;
@@ -198,6 +199,7 @@ export class Link implements ExchangeLink {
     this.slot = options.slot ?? 0;
     this.#host = host;
     this.#events = setup.events;
+    this.#busyMs = setup.busyMs ?? (() => 0);
     this.#hasCertificate = setup.identity?.credentials !== undefined;
     this.#dormantIntervalMs = options.limits?.dormantPingIntervalMs ?? 0;
     this.heardAtMs = host.now();
@@ -333,6 +335,7 @@ export class Link implements ExchangeLink {
       lane: (priority) => this.streams.lane(priority),
       isFull: (priority) => isFullFor(this, priority),
       isUsable: () => this.usable,
+      busyMs: this.#busyMs,
       exchanges: () => this.streams.size,
       ping: (id) => {
         this.#machine.pingBehindCalls(id);
