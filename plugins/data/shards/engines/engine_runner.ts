@@ -167,11 +167,16 @@ export class EngineRunner implements CallRunner, TermPart {
     const running = this.#running;
     const { key } = context.sessionCall;
     // Even if its rows are in memory, it must not overtake a call that still waits for the disk.
-    const turn = Promise.all([this.#turns.get(key), this.#prefetch(method, input, key)]);
-    this.#turns.set(key, turn);
-    await turn;
-    const isLastInLine = this.#turns.get(key) === turn;
-    if (isLastInLine) this.#turns.delete(key);
+    const previous = this.#turns.get(key);
+    const reading = this.#prefetch(method, input, key);
+    // Otherwise it runs at once, and so counts for the server's time slice.
+    if (previous !== undefined || reading !== undefined) {
+      const turn = Promise.all([previous, reading]);
+      this.#turns.set(key, turn);
+      await turn;
+      const isLastInLine = this.#turns.get(key) === turn;
+      if (isLastInLine) this.#turns.delete(key);
+    }
 
     const isSameEngine = running !== undefined && running === this.#running;
     if (!isSameEngine || !term.isOpen) throw term.notOwner(false);
@@ -201,13 +206,15 @@ export class EngineRunner implements CallRunner, TermPart {
   }
 
   /** Waits at most `prefetchMs` for a call's rows. The call reads the rest synchronously. */
-  async #prefetch(method: string, input: unknown, key: string): Promise<void> {
+  #prefetch(method: string, input: unknown, key: string): Promise<unknown> | undefined {
+    // After an error, the call meets the same one.
     try {
       const reading = this.#running?.engine.prefetch?.(method, input, key) ??
         this.#term.copy.untilRoom();
-      if (reading) await raceTimeout<unknown>(this.#type.host, prefetchMs, reading, () => {});
+      if (reading === undefined) return undefined;
+      return raceTimeout<unknown>(this.#type.host, prefetchMs, reading, () => {}).catch(() => {});
     } catch {
-      // The call meets the same error.
+      return undefined;
     }
   }
 

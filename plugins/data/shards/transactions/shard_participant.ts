@@ -394,7 +394,9 @@ export class ShardParticipant {
       const nowMs = this.#dependencies.type.host.now();
       this.#locks.checkTimeLeft(branch.id, method, key, branch.endsAtMs - nowMs, nowMs);
     }
-    await term.prefetch(key);
+    // An await would move the handler out of the server's time slice.
+    const reading = term.prefetch(key);
+    if (reading !== undefined) await reading;
     this.#checkLive(branch);
     return await runner.callInTransaction(method, input, context, {
       id: branch.id,
