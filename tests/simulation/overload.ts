@@ -92,10 +92,11 @@ const loads = [
 ];
 const countedSeconds = 8;
 
-/** Checks that nothing fails below `capacity`, and that 70% of it is answered above it. */
+/** Checks that nothing fails below `capacity`, and that a share of it is answered above it. */
 export async function checkCapacity(
   sim: Simulation,
   request: () => Promise<unknown>,
+  leastShare = 0.7,
 ): Promise<void> {
   for (const { factor, fillSeconds } of loads) {
     let answers = 0;
@@ -110,7 +111,7 @@ export async function checkCapacity(
     // What a slow network holds in its buffers can still be too late.
     const allowed = factor < 1 ? ["answered"] : ["answered", "overloaded", "deadline_exceeded"];
     assert.ok(Object.keys(outcomes).every((it) => allowed.includes(it)), summary);
-    assert.ok(factor < 1 || share >= 0.7, summary);
+    assert.ok(factor < 1 || share >= leastShare, summary);
     await sim.run(10_000);
   }
 }

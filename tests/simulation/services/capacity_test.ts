@@ -87,7 +87,9 @@ async function check(sim: Simulation, kind: string, network: Partial<LinkConditi
   await host.table(blobs).put("stored", { group: 0, bytes: values[0] });
   await request();
   sim.link("worker", "a", network);
-  await checkCapacity(sim, request);
+  // A freed place is idle until a waiting call has heard of it and has arrived, here for about 0.5 s.
+  const idlesLong = kind === "limited calls" && network === networks["a jittery link"];
+  await checkCapacity(sim, request, idlesLong ? 0.6 : undefined);
 }
 
 const sampled = ["calls over a jittery link", "limited calls over a LAN"];
