@@ -40,7 +40,7 @@ async function fillRaft(bank: Bank): Promise<void> {
   const store = bank.node.store("filler", z.string());
   await assert.rejects(async () => {
     for (let round = 0; round < 40; round++) await store.set("key", filler, hasty);
-  }, { code: "no_quorum" });
+  }, { code: "deadline_exceeded", remedy: /full disk/ });
 }
 
 for (

@@ -629,9 +629,10 @@ export class GroupClient implements Coordination, AsyncDisposable {
     }
     if (this.isServing(wait)) {
       const message = `timed out after ${ms} ms, while the Raft group answered other requests`;
-      const remedy = "Raise the timeout, or send less: the network or the Raft group is slow.";
-      // The runtime's own callers take `no_quorum` for an unknown outcome, and try again.
-      if (kind === "runtime") return new MycnetError("no_quorum", message, { remedy });
+      const remedy = "Check `mycnet status` for a full disk. Otherwise the network or the Raft " +
+        "group is slow, so raise the timeout or send less.";
+      // The runtime takes `no_quorum` for an unknown outcome, also of its locks, and tries again.
+      if (kind !== "store") return new MycnetError("no_quorum", message, { remedy });
       return new CallError("deadline_exceeded", message, { remedy, mayHaveRun: true });
     }
     const who = this.#leader === undefined
