@@ -61,10 +61,12 @@ const smallCallBytes = 8 * 1024;
 /** A link with longer round trips is distant or congested, and compresses those types too. In ms. */
 const slowRoundTripMs = 50;
 /**
- * A link that has had a shorter round trip is on a local network, in ms. Its long ones come from a
- * busy process, which compression would make busier.
+ * A link that has had a shorter round trip is on a local network, in ms. If its long ones vary, they
+ * come from a busy process, which compression would make busier.
  */
 const localRoundTripMs = 2;
+/** Consecutive round trips are steady if they differ by less than this share. */
+const steadyShare = 0.1;
 /** Consecutive failures to shrink after which a message type is skipped. */
 const maxFailures = 4;
 /** A body above this size, one default slice, is charged to the input budget as expensive. */
@@ -186,6 +188,7 @@ export class LinkCompressor implements LinkCompression {
   /** The number of consecutive round trips that were too long for a datacenter's network. */
   #slowRoundTrips = 0;
   #isLocal = false;
+  #latestRoundTripMs = 0;
   #clock: CompressionLoad | undefined;
   #algorithm: string;
   #adaptiveLevel: AdaptiveLevel;
@@ -221,7 +224,9 @@ export class LinkCompressor implements LinkCompression {
   /** Notes the time that a ping has taken. */
   measured(roundTripMs: number): void {
     this.#isLocal ||= roundTripMs < localRoundTripMs;
-    const isSlow = roundTripMs > slowRoundTripMs && !this.#isLocal;
+    const isSteady = Math.abs(roundTripMs - this.#latestRoundTripMs) < steadyShare * roundTripMs;
+    this.#latestRoundTripMs = roundTripMs;
+    const isSlow = roundTripMs > slowRoundTripMs && (isSteady || !this.#isLocal);
     this.#slowRoundTrips = isSlow ? this.#slowRoundTrips + 1 : 0;
   }
 

@@ -273,9 +273,9 @@ Deno.test("level low also compresses the data of shards while round trips stay l
   ]);
 });
 
-Deno.test("long round trips on a local network turn no compression on", () => {
+Deno.test("varying round trips on a local network turn no compression on", () => {
   const compressor = new LinkCompressor("low");
-  for (const roundTripMs of [0.3, 200, 200, 200, 200, 200]) compressor.measured(roundTripMs);
+  for (const roundTripMs of [0.3, 200, 90, 400, 250, 120, 600]) compressor.measured(roundTripMs);
   assert.equal(compressor.compress(text(50_000), messageTypes["shards.batch"]), undefined);
 });
 
