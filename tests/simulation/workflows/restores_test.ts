@@ -176,7 +176,7 @@ test("a later job with the same id starts a run with other keys", async (it) => 
   assert.equal(keys.size, 2);
 });
 
-test("a job that starts an undone run anew does not repeat its keys", async (it) => {
+test("a job that starts an undone run again does not repeat its keys", async (it) => {
   const keys = new Set();
   it.node.host(billing, async (_, run) => {
     await run.step("charge", (step) => void keys.add(step.idempotencyKey), { undo() {} });
