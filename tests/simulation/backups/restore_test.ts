@@ -4,6 +4,7 @@ import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
 import { backups, transactions } from "../../../plugin.ts";
 import { extendedScenario, scenario } from "../harness.ts";
+import { workflowOf } from "../workflows/fixture.ts";
 import { assertHeals } from "../liveness.ts";
 import { account, accountParts, Bank, numbered, once, patient } from "./fixture.ts";
 
@@ -244,3 +245,22 @@ scenario(
     assert.equal(runs, 1);
   },
 );
+
+scenario("a run that a restored cron job starts again has the same keys", once, async (sim) => {
+  const due = new Date(Date.now() + 60_000);
+  const billing = workflowOf({ shards: 1 });
+  const keys = [];
+  const setUp = (node) => {
+    node.host(billing, (_, run) => run.step("charge", (step) => keys.push(step.idempotencyKey)));
+    const pattern = `${due.getUTCMinutes()} ${due.getUTCHours()} * * *`;
+    node.cron("billing", pattern, () => node.workflow(billing, "january").start(null));
+  };
+  const old = await Bank.start(sim, "a", { setUp });
+  const file = await old.backUp();
+  await sim.until(() => keys.length === 1, 90_000);
+  old.hosts[0].crash();
+  const bank = await Bank.start(sim, "x", { setUp });
+  await bank.restore(file);
+  await sim.until(() => keys.length === 2, 120_000);
+  assert.equal(keys[1], keys[0]);
+});

@@ -279,6 +279,12 @@ Deno.test("varying round trips on a local network turn no compression on", () =>
   assert.equal(compressor.compress(text(50_000), messageTypes["shards.batch"]), undefined);
 });
 
+Deno.test("a local link whose round trips turn long and steady compresses", () => {
+  const compressor = new LinkCompressor("low");
+  for (const roundTripMs of [0.3, 200, 201, 200, 202, 200, 201]) compressor.measured(roundTripMs);
+  assert.ok(compressor.compress(text(50_000), messageTypes["shards.batch"]));
+});
+
 Deno.test("small calls are compressed only between datacenters or at the highest level", () => {
   const type = messageTypes["service.call"];
   const compressor = new LinkCompressor("medium");
