@@ -127,7 +127,7 @@ export class Branches {
     step.task.isLoser = !step.isWanted;
   }
 
-  /** Notes that the running code awaits a wait. Unless that code is a loser's, the wait is none. */
+  /** Marks a wait as the body's own, because code outside every loser has begun to await it. */
   claimWait(promise: Promise<unknown>): void {
     const wait = this.#open.get(promise);
     if (wait === undefined || this.#mayHaveLost(this.#turnOrigin)) return;

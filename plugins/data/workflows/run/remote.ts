@@ -73,7 +73,7 @@ function storeTarget({ store, record }: TaskOwner, { spec, step }: Task): void {
 function failureOfRequest({ step }: Task, error: unknown): AttemptEnd {
   const isRefused = step.sent === undefined && hasTrait(error, "badRequest");
   if (!isRefused) return { kind: "failed", error };
-  // An input is refused for a bug or in a deploy. Only an id that is taken is the body's business.
+  // A refused input comes from a bug or a deploy, so only a taken id goes to the body as an error.
   return { kind: "fatal", error, needsOperator: codeOf(error) !== "already_exists" };
 }
 
