@@ -68,6 +68,8 @@ import {
 
 /** A run that would start more than this late counts as missed, in ms. */
 const lateMs = 60_000;
+/** How often a new node looks whether it has compared its clock with others, in ms. */
+const clockPollMs = 50;
 /** The longest sleep between two readings of the wall clock, in ms. */
 const pollIntervalMs = 60_000;
 /** The time between two checks for the end of a reload, in ms. */
@@ -401,6 +403,7 @@ class Job implements ScheduledJob, MonitoredJob {
     }
     if (record.last - nowMs <= lateMs) this.#aheadSinceMs = undefined;
     else if (known.request === undefined) return await this.#rewind(known, nowMs);
+    if (!this.#clock.confirm()) return clockPollMs;
     return await this.#startDueRun(known, nowMs);
   }
 

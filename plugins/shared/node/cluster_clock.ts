@@ -12,7 +12,10 @@ export interface ClockCheck {
    * `errorMs`, it follows no step of this node's clock before the others have confirmed it.
    */
   agreedTime(): number;
-  /** False until this node has compared its clock with those of its peers, which it then starts. */
+  /**
+   * False until this node has compared its clock with another's, which it then starts. It is true on a
+   * node that is alone, and if no other has answered for 10 s.
+   */
   confirm(): boolean;
 }
 

@@ -45,3 +45,14 @@ scenario("a node that closes its ingress leaves a run to the others", beforeDue,
   await sim.run(60_000);
   assert.equal(report.written, 1);
 });
+
+scenario("a node that starts with a wrong date runs nothing early", beforeDue, async (sim) => {
+  const report = new Report(0);
+  await Cluster.start(sim, "abc", report.schedule);
+  await sim.stop("c");
+  sim.clock("c").step(86_400_000);
+  await sim.restart("c");
+  await sim.run(20_000);
+  assert.deepEqual(report.startedOn, []);
+  await sim.until(() => report.written === 1, 60_000);
+});

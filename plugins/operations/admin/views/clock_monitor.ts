@@ -28,6 +28,10 @@ const pausesMs = { agreed: 3_600_000, unanswered: 60_000 };
 /** A slower answer says too little about the time, in ms. */
 export const maxRoundTripMs = 8000;
 const maxCompared = 4;
+/** How long a new node waits for another's time, before it trusts its own, in ms. */
+const firstAnswerMs = 10_000;
+/** The pause between two requests during that wait, in ms. */
+const firstRetryMs = 200;
 
 /** The dependencies of {@linkcode ClockMonitor}. */
 export interface ClockDependencies {
@@ -35,6 +39,8 @@ export interface ClockDependencies {
   readonly self: string;
   readonly isFullNode: boolean;
   readonly peers: Pick<Peers, "list" | "link">;
+  /** True while this node has just started, and may not know the others yet. */
+  isJoining(): boolean;
   /** Requests a node's time. Settles in bounded time. */
   readClock(id: string): Promise<ClockAnswer>;
 }
@@ -66,7 +72,8 @@ export class ClockMonitor implements ClockCheck {
   #comparedOriginMs = 0;
   /** The origin of the cluster's time. Undefined until another node has told its time. */
   #agreedOriginMs: number | undefined;
-  #hasAskedPeers = false;
+  #hasHadAnswer = false;
+  #firstLinkMs: number | undefined;
   #dueMs = 0;
   #isComparing = false;
   readonly #startedMs: number;
@@ -107,11 +114,20 @@ export class ClockMonitor implements ClockCheck {
   }
 
   confirm(): boolean {
-    if (this.#hasAskedPeers) return true;
-    if (!this.#candidates().some((id) => this.#deps.peers.link(id) !== undefined)) return true;
-    this.#dueMs = 0;
-    void this.tick();
-    return false;
+    const { host, peers, isJoining } = this.#deps;
+    if (this.#hasHadAnswer) return true;
+    if (!peers.list().some(servesViews) && !isJoining()) return true;
+    if (this.#firstLinkMs === undefined && this.#candidates().some((id) => peers.link(id))) {
+      this.#firstLinkMs = host.now();
+      this.#dueMs = 0;
+    }
+    void withoutCallContext(() => this.tick());
+    return !this.#awaitsFirstAnswer;
+  }
+
+  /** The wait begins at the start, and once more with the first link. */
+  get #awaitsFirstAnswer(): boolean {
+    return this.#deps.host.now() - (this.#firstLinkMs ?? this.#startedMs) < firstAnswerMs;
   }
 
   /** Returns what this node tells a peer that asks for its time. */
@@ -193,9 +209,10 @@ export class ClockMonitor implements ClockCheck {
     this.#readings = readings;
     this.#comparedOriginMs = originMs;
     this.#noteAgreement();
-    this.#hasAskedPeers ||= linked.length > 0 || readings.length > 0;
+    this.#hasHadAnswer ||= readings.length > 0;
     this.#isComparing = false;
-    const pauseMs = readings.length === 0 ? pausesMs.unanswered : pausesMs.agreed;
+    const retryMs = this.#awaitsFirstAnswer ? firstRetryMs : pausesMs.unanswered;
+    const pauseMs = readings.length === 0 ? retryMs : pausesMs.agreed;
     this.#dueMs = exceedsTolerance(this.#offsets().farMs) ? 0 : host.now() + pauseMs;
   }
 

@@ -14,6 +14,7 @@ function node(skewMs: number) {
     self: "w",
     isFullNode: false,
     peers: { list: () => peers, link: () => state.isLinked ? {} as PeerLink : undefined },
+    isJoining: () => false,
     readClock: (id) =>
       state.answering.includes(id)
         ? Promise.resolve({ at: fake.now() })

@@ -8,6 +8,7 @@ import {
   identity,
   live,
   maintenance,
+  membership,
   messenger,
   nodeControl,
   nodeRemoval,
@@ -36,6 +37,7 @@ export const needs = {
   balancers: live(balancer),
   discoveries: live(discovery),
   engines: live(coordination),
+  memberships: live(membership),
 };
 
 /** The scope of this plugin, for its parts. */

@@ -34,6 +34,7 @@ import {
   type Question,
   questionSchema,
 } from "./wire.ts";
+import type { JoiningMembership } from "../../../shared/node/joining.ts";
 import { currentRelease } from "../../../shared/node/release.ts";
 import { lineTest } from "./log_search.ts";
 import { readerViews } from "./user_data.ts";
@@ -130,6 +131,7 @@ export class NodeViews implements Views {
       self: settings.id,
       isFullNode: settings.type === "sclerotia",
       peers,
+      isJoining: () => [...deps.memberships].some((it: JoiningMembership) => it.joining?.()),
       readClock: (id) => {
         const question = { ask: "clock", at: host.wallTime() } as const;
         return this.#ask(id, question, clockSchema);
