@@ -6,7 +6,7 @@
  * latest. While there are no notices, as during an outage, it reads about once a second.
  */
 import { isDeepStrictEqual } from "node:util";
-import type { ServiceDefinition, StreamMethod } from "../contracts/services.ts";
+import type { CallOptions, ServiceDefinition, StreamMethod } from "../contracts/services.ts";
 import { hasTrait } from "../kernel/error_traits.ts";
 import type { Host } from "../kernel/host.ts";
 import { BackgroundCall, callCancellation, currentCall, runIn } from "./call_context.ts";
@@ -20,6 +20,16 @@ import { abortedError, anySignal, Condition, orAborted } from "./timeout.ts";
 export { changesMethod };
 
 const retries = { initial: 50, cap: 1000, least: 0.5 };
+
+/** The key in the metadata of a watcher's reads, which do not defer a record's expiry. */
+export const watchKey = "mycnet.watch";
+
+/** Returns the options of a watcher's read. */
+export function asWatcher<Options extends Pick<CallOptions, "metadata">>(
+  options: Options,
+): Options {
+  return { ...options, metadata: { ...options.metadata, [watchKey]: "" } };
+}
 
 /** The input of {@linkcode changesMethod}. */
 export interface ChangesInput {

@@ -10,7 +10,7 @@ import { CallError } from "../kit/failure.ts";
 import type { KeyedClient } from "../kit/session_call.ts";
 import { sessionsOf } from "../kit/sessions_of.ts";
 import { defaultTimeoutMs } from "../kit/time.ts";
-import { changeNotices, latestValues, recordChanges } from "../kit/watch.ts";
+import { asWatcher, changeNotices, latestValues, recordChanges } from "../kit/watch.ts";
 import { tableRecords } from "./table_client.ts";
 
 /** The longest pause between two attempts to update a record in memory, in ms. */
@@ -52,7 +52,7 @@ export function tableOf<D extends AnyTable>(
   const watch: RecordWatches["watch"] = (key, options) =>
     latestValues({
       host,
-      read: (signal) => records.get(key, { ...options, signal }),
+      read: (signal) => records.get(key, asWatcher({ ...options, signal })),
       notices(signal) {
         changes ??= clientOf(recordChanges(definition.name));
         return changeNotices(changes, key, signal);

@@ -4,6 +4,7 @@ import { z } from "zod";
 import { defineSession, defineTable, type Node } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
 import type { Simulation } from "../../../simulation.ts";
+import { asClient } from "../../../testing.ts";
 import { extendedScenario, scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { ProgramCluster } from "./program.ts";
@@ -291,4 +292,44 @@ scenario("restored records from before the rule expire too", once, async (sim) =
   assert.equal(await countOn(a), keys.length);
   await sim.run(30_000);
   assert.equal(await countOn(a), 0);
+});
+
+scenario("no query or listing returns what has expired in an outage", once, async (sim) => {
+  const program = hosting({ expireAfter: "15m", expireFrom: "creation" });
+  const cluster = await ProgramCluster.start(sim, "a", program);
+  const records = Array.from(
+    { length: 2000 },
+    (_, at) => ({ key: `k${at}`, state: { user: "ada" } }),
+  );
+  await cluster.node("a").table(logins).importMany(records);
+  await sim.run(10 * 60_000);
+  await cluster.node("a").table(logins).insert("live", { user: "ada" });
+  await sim.stop("a");
+  await sim.run(10 * 60_000);
+  await sim.restart("a");
+
+  const table = cluster.node("a").table(logins);
+  const [first, listed] = await Promise.all([
+    table.index("byUser", { user: "ada" }).first(),
+    Array.fromAsync(table.list()),
+  ]);
+  assert.deepEqual([first.key, ...listed.map((it) => it.key)], ["live", "live"]);
+});
+
+scenario("a watch does not keep a record from expiring", once, async (sim) => {
+  const holds = loginsWith({ expireAfter: "1m" });
+  const program = (node: Node) => node.host(holds, {}, { authorize: () => true });
+  const node = (await ProgramCluster.start(sim, "a", program)).node("a");
+  await node.table(holds).put("seat", { user: "ada" });
+  const page = asClient(node, { name: "jwt:bob" }).session(holds, "seat").watch()
+    [Symbol.asyncIterator]();
+  await page.next();
+  const deletion = page.next();
+  for (let second = 0; second < 80; second += 10) {
+    for await (const _ of node.table(holds).watch("seat")) break;
+    await sim.run(10_000);
+  }
+  assert.equal(await countOn(node), 0);
+  assert.equal((await deletion).value, null);
+  await page.return();
 });

@@ -3,6 +3,7 @@
  * each value passes `authorize` and middleware as that method does.
  */
 import {
+  asWatcher,
   changeNotices,
   codeOf,
   type Host,
@@ -55,7 +56,7 @@ export async function openRecordWatch(
   services: Services,
   { service, options, isResumable }: StreamRequest,
 ): Promise<StreamItems> {
-  const { idempotencyKey: _, ...first } = options;
+  const { idempotencyKey: _, ...first } = asWatcher(options);
   const { recheckMs } = options.authorization ?? {};
   let ofRead = first;
   let changes: KeyedClient | undefined;

@@ -33,6 +33,7 @@ export interface Selection {
 
 /**
  * Yields the selected sessions.
+ * @param states "none" for a deletion, which gets the expired sessions too.
  * @param start the `next` of an earlier page, or "".
  */
 export async function* selectedPages(
@@ -42,7 +43,13 @@ export async function* selectedPages(
   start = "",
 ): AsyncGenerator<Page> {
   if (index !== undefined) return yield* index.pages(shards, prefix, start);
-  const query = { prefix, after: start, states, hasLateTimer: false };
+  const query = {
+    prefix,
+    after: start,
+    states,
+    hasLateTimer: false,
+    withExpired: states === "none",
+  };
   for await (const sessions of listSessions(shards, query)) {
     if (sessions.length === 0) continue;
     const [lastKey] = sessions.at(-1)!;

@@ -6,7 +6,7 @@
  * waits for a prepared transaction that changes its key.
  */
 import { recordRow, viewRecord } from "@mycnet/protocols/sessions";
-import { CallError, type SessionCallContext } from "../../../../core/mod.ts";
+import { CallError, type SessionCallContext, watchKey } from "../../../../core/mod.ts";
 import type { ShardParticipant } from "../../shards/transactions/shard_participant.ts";
 import type { SessionMethod } from "../handlers/session_type.ts";
 import type { Term } from "../../shards/term/term.ts";
@@ -56,7 +56,7 @@ export class Reads {
       throw error;
     }
     // A read that has deferred the session's expiry waits for that commit, which confirms it too.
-    const hasWritten = this.#calls.touch(key);
+    const hasWritten = !(watchKey in context.metadata) && this.#calls.touch(key);
     await (hasWritten ? term.untilCommitted() : term.confirmRead());
     return result;
   }

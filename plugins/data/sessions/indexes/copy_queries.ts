@@ -123,6 +123,7 @@ function partOfCopy(
       if (current === undefined) throw reader.decline();
       return current;
     },
+    hasExpired: (record) => confirmed.hasExpired(type, record),
   };
   if (isChangedByPrepared(reader, part, termsOf(input))) throw reader.decline();
   return part;

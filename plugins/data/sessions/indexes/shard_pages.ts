@@ -55,6 +55,12 @@ interface SessionRow {
   readonly row: string;
 }
 
+/** The sessions of some entries. */
+interface ReadSessions extends HostPage {
+  /** The position of the last entry, if all of them were read. */
+  readonly end?: string | undefined;
+}
+
 /** Returns the first sessions of some shards. */
 export async function readPage(
   open: OpenQuery,
@@ -63,14 +69,15 @@ export async function readPage(
 ): Promise<HostPage> {
   const query = open(input);
   const { parts } = query;
-  const scans = scansOf(parts, input);
+  let scans = scansOf(parts, input);
+  let total: number | undefined;
   await query.untilCurrent();
   while (true) {
     const applied = parts.map((it) => it.copy.applied);
     const first = await findFirst(scans, input, step);
     const rows = first.entries.map(rowOf);
     await allPending(rows.slice(0, maxPrefetched), (it) => it.part.copy.prefetch(it.row));
-    const { items, hasMore } = await step(() => {
+    const { items, hasMore, end } = await step(() => {
       parts.forEach(checkUnchanged);
       const hasNoWrite = parts.every((it, at) => it.copy.applied === applied[at]);
       // A slow merge would block calls, so it is repeated only if one of its entries is gone.
@@ -82,7 +89,12 @@ export async function readPage(
     });
     // A copy that lags reads the page again, once it has the last changes of these sessions.
     if (await query.catchUpWith?.(items)) continue;
-    const total = first.total ?? (input.counted && await countIn(parts, input.counted, step));
+    total ??= first.total ?? (input.counted && await countIn(parts, input.counted, step));
+    // All these sessions have expired. An empty page would give the caller no position to go on from.
+    if (items.length === 0 && hasMore) {
+      scans = scans.map((it) => scanAfter(it, end!));
+      continue;
+    }
     return total === undefined ? { items, hasMore } : { items, hasMore, total };
   }
 }
@@ -206,21 +218,25 @@ function rowOf({ part, position }: Entry): SessionRow {
   return { part, position, key, row: recordRow(key) };
 }
 
-/** Reads some sessions, up to `pageBytes`. */
-function pageOf(rows: readonly SessionRow[], hasMore: boolean, input: PageInput): HostPage {
+/** Reads some sessions, up to `pageBytes`, and leaves out the expired ones. */
+function pageOf(rows: readonly SessionRow[], hasMore: boolean, input: PageInput): ReadSessions {
   const items: HostPage["items"][number][] = [];
   let bytes = 0;
   for (const row of rows) {
     if (bytes >= pageBytes) return { items, hasMore: true };
     const session = listedSession(row, input);
+    if (session === undefined) continue;
     const [, stateBytes] = session;
     bytes += stateBytes;
     items.push([row.position, session]);
   }
-  return { items, hasMore };
+  return { items, hasMore, end: rows.at(-1)?.position };
 }
 
-function listedSession({ part, key, row }: SessionRow, input: PageInput): ListedSession {
+function listedSession(
+  { part, key, row }: SessionRow,
+  input: PageInput,
+): ListedSession | undefined {
   const { type, copy } = part;
   const { name, fields } = input;
   const value = copy.peek(row);
@@ -230,7 +246,9 @@ function listedSession({ part, key, row }: SessionRow, input: PageInput): Listed
       remedy: `Run \`mycnet sessions rebuild-index ${type.name} ${name}\`.`,
     });
   }
-  const { state, stateVersion, changedAt = 0, timers } = viewRecord(value);
+  const record = viewRecord(value);
+  if (part.hasExpired(record)) return undefined;
+  const { state, stateVersion, changedAt = 0, timers } = record;
   // `migrate` needs the whole of an older state.
   const isCut = fields !== undefined && stateVersion === input.stateVersion;
   const sent = isCut ? cutState(state, fields) : state;

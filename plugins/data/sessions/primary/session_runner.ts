@@ -126,6 +126,12 @@ export class SessionRunner implements CallRunner {
     return term.read(row) !== undefined;
   }
 
+  hasExpired(record: SessionRecord): boolean {
+    const { expiry } = this.calls;
+    const { lifetime } = expiry;
+    return expiry.isOver(record) || this.#primary.type.hasExpired({ record, lifetime });
+  }
+
   migrate(key: string, record: SessionRecord): Promise<SessionRecord> {
     const { type } = this.#primary;
     return inCleanContext(() => type.migrate(key, record))

@@ -45,7 +45,7 @@ const minPagesPerRound = 8;
 /** What to list. */
 export type ListQuery = Pick<
   PageQuery,
-  "prefix" | "after" | "states" | "stateVersion" | "hasLateTimer"
+  "prefix" | "after" | "states" | "stateVersion" | "hasLateTimer" | "withExpired"
 >;
 
 /** The position of a listing in one shard. */

@@ -61,6 +61,8 @@ export interface CallRunner extends TransactionRunner {
   changes?(input: ChangesInput, context: SessionCallContext): AsyncIterable<unknown>;
   /** Returns the row whose events a subscriber of a key gets. Default: the key's record. */
   followedRow?(key: string): FollowedRow | undefined;
+  /** True if a record's life has ended, so that no read may return it. Default: false. */
+  hasExpired?(record: SessionRecord): boolean;
   /** Returns a record of an older `stateVersion` as this host would store it. */
   migrate?(key: string, record: SessionRecord): Promise<SessionRecord>;
   /** Returns a record as the records that a backup holds for it. Default: itself. */

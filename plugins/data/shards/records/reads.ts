@@ -69,6 +69,8 @@ interface RecordSource {
   untilCurrent(prefix: string, isFirst: boolean): Promise<void> | undefined;
   /** Call this in each turn that reads rows. @throws if they may no longer be read. */
   check(): void;
+  /** True if a record only awaits its deletion. @throws if this source cannot tell. */
+  hasExpired(record: SessionRecord): boolean;
   /** Converts a record to the hosted state version, without storing it. Only a primary can. */
   migrate(key: string, record: SessionRecord): Promise<SessionRecord>;
 }
@@ -80,6 +82,7 @@ function primarySource(primary: Primary): RecordSource {
     copy: term.copy,
     untilCurrent: (_prefix, isFirst) => isFirst ? untilCurrent(primary) : term.confirmRead(),
     check: () => checkReadable(primary),
+    hasExpired: (record) => runner.hasExpired?.(record) === true,
     migrate: (key, record) => runner.migrate!(key, record),
   };
 }
@@ -96,6 +99,7 @@ function copySource(type: ShardType, confirmed: ConfirmedCopy): RecordSource {
       if (confirmed.lacksChangeOf((row) => row.startsWith(prefix))) await confirmed.catchUp();
     },
     check: () => confirmed.check(),
+    hasExpired: (record) => confirmed.hasExpired(type, record),
     migrate: () => Promise.reject(reader.decline()),
   };
 }
@@ -243,6 +247,7 @@ async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {
   // A caller with another state version than this host's gets the states as they are stored.
   const migrates = query.states === "migrated" &&
     (query.stateVersion ?? hostedVersion) === hostedVersion;
+  const hidesExpired = !query.withExpired && !query.hasLateTimer;
   const sessions: ListedSession[] = [];
   for (const row of rows) {
     const record = viewRecord(row.value);
@@ -250,6 +255,7 @@ async function listPage(source: RecordSource, query: PageQuery): Promise<Page> {
       ? record.timers.filter((it) => isLate(it, time))
       : record.timers;
     if (query.hasLateTimer && timers.length === 0) continue;
+    if (hidesExpired && source.hasExpired(record)) continue;
     const key = sessionOfRow(row.key)!;
     const listedTimers = timers.map(listedTimerOf);
     const needsMigration = migrates && record.stateVersion < hostedVersion;

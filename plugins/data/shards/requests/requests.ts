@@ -34,6 +34,8 @@ export interface PageQuery {
    * answered already.
    */
   readonly isFirst: boolean;
+  /** True to list the expired sessions too, which a deletion may be able to remove sooner. */
+  readonly withExpired?: boolean;
   /** True if a host of the type validates the states, and shows them to no program. */
   readonly isSchemaCheck?: boolean;
 }

@@ -11,6 +11,8 @@ export interface ShardType {
   readonly hasEngine: boolean;
   /** See `ReadableState.readOptions`. */
   readonly readOptions?: string;
+  /** True if only a shard's primary can tell whether a record has expired. Default: false. */
+  mayHaveExpired?(record: SessionRecord): boolean;
   /** Returns the write that stores a record, with the time at which it is due. */
   write(key: string, record: SessionRecord, allocate?: (bytes: number) => Uint8Array): Row;
 }
