@@ -16,20 +16,20 @@ import { isPlain } from "../kernel/config.ts";
 /** The key under which the options of a typed message pass its schema to the messenger. */
 export const payloadSchema: unique symbol = Symbol.for("mycnet.payloadSchema");
 
-/** The options of a message, with the schema from which its bytes come. */
-export interface TypedSendOptions extends SendOptions {
-  /** A guaranteed message is stored with the fields that this declares. */
+/** The option that names the schema from which a message's bytes come. */
+export interface WithSchema {
+  /** A guaranteed message and a request carry the fields that this declares. */
   readonly [payloadSchema]?: AnySchema;
 }
 
-/** Adds the schema to options that may make a message guaranteed. Wrong ones are left to be refused. */
-function withSchema(
-  options: SendOptions | undefined,
+/** Adds the schema to the options of a guaranteed message or a request. Wrong ones stay so. */
+function withSchema<Options extends object | undefined>(
+  options: Options,
   { schema }: MessageDefinition,
-): TypedSendOptions {
-  const mayBeStored = options === undefined ||
-    (isPlain(options) && (options.reliability ?? "guaranteed") === "guaranteed");
-  return mayBeStored ? { ...options, [payloadSchema]: schema } : options;
+): Options {
+  const given: unknown = options ?? {};
+  const isChecked = isPlain(given) && (given.reliability ?? "guaranteed") === "guaranteed";
+  return isChecked ? { ...options, [payloadSchema]: schema } : options;
 }
 
 // Each function encodes its value before it returns, since the caller may then change it. A payload
@@ -64,7 +64,8 @@ export async function requestTyped(
   checkHasReply(message);
   const payload = toBytes(message, value);
   const bytes = payload instanceof Promise ? await payload : payload;
-  return await replyOf(message, await sender.request(node, message.name, bytes, options));
+  const reply = await sender.request(node, message.name, bytes, withSchema(options, message));
+  return await replyOf(message, reply);
 }
 
 /** See `Messenger.broadcast`. */
@@ -90,7 +91,8 @@ export function scatterTyped(
   payload.catch(() => {}); // The loop throws the error.
   return (async function* () {
     checkHasReply(message);
-    for await (const reply of sender.scatter(message.name, await payload, options)) {
+    const replies = sender.scatter(message.name, await payload, withSchema(options, message));
+    for await (const reply of replies) {
       yield await typedReply(message, reply);
     }
   })();
@@ -106,6 +108,7 @@ export async function quorumTyped(
   checkHasReply(message);
   const payload = toBytes(message, value);
   const bytes = payload instanceof Promise ? await payload : payload;
-  const replies = await sender.quorum(message.name, bytes, options, (it) => replyOf(message, it));
+  const validate = (reply: Uint8Array): unknown => replyOf(message, reply);
+  const replies = await sender.quorum(message.name, bytes, withSchema(options, message), validate);
   return await Promise.all(replies.map((reply) => typedReply(message, reply)));
 }

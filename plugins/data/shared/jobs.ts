@@ -3,6 +3,7 @@ import { Buffer } from "node:buffer";
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Priority } from "@mycnet/protocols/frame";
 import {
+  type AnySchema,
   CallError,
   checkQueue,
   encodingErrorCode,
@@ -24,6 +25,12 @@ import {
   validateStrictly,
 } from "../../../core/mod.ts";
 import { type SentFields, sentFieldsOf } from "../../shared/fields/sent_fields.ts";
+import { mayHaveDefaults } from "../../shared/records/state_defaults.ts";
+import {
+  type ParsedInput,
+  pinDefaults,
+  type PinnedForm,
+} from "../../shared/records/stored_defaults.ts";
 import { queuesTypeName } from "../../shared/shards/internal_types.ts";
 import {
   type BatchNumber,
@@ -193,9 +200,9 @@ export function newJob(
   checkQueue("queue", definition);
   if (options !== undefined) validateStrictly("add", options, jobRules);
   const { name, queue: { version, input: schema } } = definition;
-  const input = encodeValue(value, "input");
+  const bytes = encodeValue(value, "input");
   // As the worker will see it. The schema's transforms apply there.
-  const stored = decode(input);
+  const stored = decode(bytes);
   const fields = sentFieldsOf(schema, stored);
   const parsed = parseValue(schema, stored);
   if (parsed instanceof Promise) {
@@ -203,6 +210,7 @@ export function newJob(
     throw invalidOption("add", `the input schema of "${name}" must be synchronous`);
   }
   if (parsed.issues !== undefined) throw inputError(parsed.issues, `the input of "${name}"`);
+  const input = withDefaults(schema, { bytes, input: stored, output: parsed.value });
   // Undefined fields would be a quarter of a small job on the wire.
   const isBare = options === undefined && trace === undefined && requestId === undefined;
   if (isBare) return fields === undefined ? { version, input } : { version, input, fields };
@@ -214,6 +222,13 @@ export function newJob(
   if (delay === undefined) return job;
   if (delay instanceof Date) return { ...job, dueAt: +delay };
   return { ...job, delayMs: typeof delay === "number" ? delay : parseDuration(delay) };
+}
+
+/** Returns an input with its defaults, so that every attempt gets the same. @throws `too_large`. */
+function withDefaults(schema: AnySchema, parsed: ParsedInput): Uint8Array {
+  if (!mayHaveDefaults(schema)) return parsed.bytes;
+  const { bytes } = pinDefaults(schema, parsed) as PinnedForm; // The schema is synchronous.
+  return checkedSize(bytes, "input", queueLimits.valueBytes);
 }
 
 /** Encodes a job's input, result or progress. @throws `invalid_argument`, `too_large`. */
@@ -229,6 +244,10 @@ export function encodeValue(
     const message = `the job's ${what} cannot be stored: ${textOf(cause)}`;
     throw new CallError(encodingErrorCode(cause), message, { cause });
   }
+  return checkedSize(bytes, what, limit);
+}
+
+function checkedSize(bytes: Uint8Array, what: string, limit: number): Uint8Array {
   if (bytes.length <= limit) return bytes;
   throw new CallError(
     "too_large",

@@ -5,6 +5,7 @@ import {
   coordination,
   definePlugin,
   emptyConfig,
+  healthSources,
   type Host,
   type LiveList,
   type Plugin,
@@ -26,6 +27,7 @@ import { OpenedSchemas } from "./routes/opened_schemas.ts";
 import { storeRoutes } from "./routes/routes.ts";
 import { TableStore } from "./table/table_store.ts";
 import { limitTombstones } from "./table/tombstone_limit.ts";
+import { UnreadableValues } from "./table/unreadable_values.ts";
 import { guardOnceUsed } from "../../shared/node/owner_guard.ts";
 
 /** How often a watch checks for the engine that replaces a stopped one, in ms. */
@@ -55,6 +57,8 @@ const plugin: Plugin<SharedStores> = definePlugin({
       gate?.[Symbol.dispose]();
       return gate = new RestoreGate(host, engine);
     };
+    const unreadable = own(new UnreadableValues(host));
+    contribute(healthSources, () => unreadable.health());
     const openPresence = startPresence(scope);
     const notePresence = guardOnceUsed(scope, "presence", [spores]);
     const noteStore = {
@@ -76,10 +80,11 @@ const plugin: Plugin<SharedStores> = definePlugin({
         if (options.tier === "latent") {
           const engine = () =>
             new LatentTables(host, owner.spores(), options.bound === true, limitTombstones);
-          return new TableStore(host, engine, name, schema);
+          return new TableStore(host, engine, name, schema, { unreadable });
         }
         const replaced = (signal: AbortSignal) => nextEngine(host, owner, needs.engines, signal);
-        return new TableStore(timedHost, () => gated(owner.coordination()), name, schema, replaced);
+        const engine = () => gated(owner.coordination());
+        return new TableStore(timedHost, engine, name, schema, { replaced, unreadable });
       },
     };
   },

@@ -1,9 +1,25 @@
 /** What the messenger and the delivery plugin tell each other, beyond their public contracts. */
-import { type Delivery, MycnetError, type SendOptions } from "../../../core/mod.ts";
+import {
+  type ArrivedMessage,
+  type Delivery,
+  MycnetError,
+  type SendOptions,
+} from "../../../core/mod.ts";
+
+/** A received message whose acknowledgement can be held back. A dead letter has had it already. */
+export interface HoldableMessage extends ArrivedMessage {
+  /** Returns the function that ends the hold. Later messages are handled meanwhile. */
+  holdAcknowledgement?(): () => void;
+}
 
 /** The options of a guaranteed message, with those that only the runtime sets. */
 export interface GuaranteedOptions extends SendOptions {
-  /** True if an ephemeral node must not wait for the receiver either, as that could deadlock. */
+  /**
+   * The guaranteed message whose handler sends this one. An ephemeral node's handler must not wait
+   * for the receiver, as that could deadlock. The acknowledgement of the cause waits instead.
+   */
+  readonly cause?: HoldableMessage;
+  /** True if nothing waits for the receiver, even on an ephemeral node. */
   readonly resolvesWhenStored?: boolean;
   /** True if the handler of an ephemeral node's message may await the sender (awaited_work.ts). */
   readonly isAwaited?: boolean;
@@ -22,7 +38,7 @@ export interface DeliveryWithRecords extends Delivery {
   hasDeparted?(node: string): boolean;
 }
 
-/** The handler of a guaranteed message was not called, because its schema lacks one of its fields. */
+/** The handler of a message was not called, because its schema lacks one of the message's fields. */
 export class LostFieldError extends MycnetError {
   readonly #brand = true;
 

@@ -1,12 +1,17 @@
 /**
- * Keeps stored work from running without one of its fields.
+ * Keeps work from running without one of its fields.
  *
  * A call is compared with its server's schema before it is sent. A job, message, timer or signal
  * may be read much later, by older or newer code whose schema would silently drop a field. So its
- * sender stores with it which of its fields it declares, and each reader checks those.
+ * sender stores with it which of its fields it declares, and each reader checks those. A request
+ * carries them too.
+ *
+ * The defaults that are stored with an input do not count as sent, so older code runs without them.
  */
 import { Buffer } from "node:buffer";
-import { type AnySchema, isPlain } from "../../../core/mod.ts";
+import { type AnySchema, isPlain, parseValue, type SchemaResult } from "../../../core/mod.ts";
+import type { Eventual } from "../records/eventual.ts";
+import { parseKnown } from "../records/known_fields.ts";
 import { counterparts, type FieldPath, itemsOf, preferComplete, retiredIn } from "./gaps.ts";
 import { shapeOf } from "./record_fields.ts";
 import type { Shape, Variant } from "./shape.ts";
@@ -59,6 +64,15 @@ export function sentFieldsOf(
   return joinLabels(declared);
 }
 
+/** Returns the fields of a sender without a schema: those that any of some shapes declares. */
+export function fieldsDeclaredIn(shapes: readonly Shape[], value: unknown): SentFields | undefined {
+  const declared = new Set<string>();
+  visitFields(value, shapes, [], (parents, name, isDeclared) => {
+    if (isDeclared) declared.add(labelOf(parents, name));
+  });
+  return joinLabels(declared);
+}
+
 /** Returns the fields of two values together. */
 export function mergeSentFields(
   first: SentFields | undefined,
@@ -85,6 +99,15 @@ export function lostFieldReason(
   if (lost === undefined) return undefined;
   return `its schema here lacks the field "${lost.join(".")}"; deploy code that has the field, ` +
     "or lists it in retiredFields";
+}
+
+/** Parses a value that has lost no sent field. Even a strict schema then ignores the others. */
+export function parseSent(
+  schema: AnySchema,
+  value: unknown,
+  sent: SentFields | undefined,
+): Eventual<SchemaResult<unknown>> {
+  return sent === undefined ? parseValue(schema, value) : parseKnown(schema, value, parseValue);
 }
 
 function labelOf(parents: FieldPath, name: string): string {

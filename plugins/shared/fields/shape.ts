@@ -78,6 +78,17 @@ export class Shape {
     return listed !== undefined && !listed.includes(value);
   }
 
+  /** True if the schema names the JSON type of a value, whatever else it demands of it. */
+  hasTypeOf(value: unknown): boolean {
+    const { $ref, anyOf, oneOf, allOf, type, enum: values = [this.#schema.const] } = this.#schema;
+    if ($ref !== undefined) return this.#part(resolve(this.#root, $ref)).hasTypeOf(value);
+    const parts = anyOf ?? oneOf ?? allOf;
+    if (parts !== undefined) return parts.some((it) => this.#part(it).hasTypeOf(value));
+    const types = type === undefined ? values.map(jsonTypeOf) : [type].flat();
+    if (types.includes("integer") && Number.isInteger(value)) return true;
+    return value !== undefined && types.includes(jsonTypeOf(value));
+  }
+
   /** True if null is one of the values. Use it only for a schema of this node. */
   get allowsNull(): boolean {
     const { $ref, anyOf, oneOf, allOf, type, enum: values } = this.#schema;
@@ -126,6 +137,12 @@ export class Shape {
     const root = schema.$schema === undefined ? this.#root : schema;
     return this.#known.getOrInsertComputed(schema, () => new Shape(schema, root, this.#known));
   }
+}
+
+function jsonTypeOf(value: unknown): string {
+  if (value === null) return "null";
+  if (value instanceof Date) return "date";
+  return Array.isArray(value) ? "array" : typeof value;
 }
 
 /** Follows a JSON Pointer (RFC 6901). */

@@ -41,7 +41,8 @@ function changedValues(before: unknown, after: unknown): unknown[] {
     .map(([, value]) => value);
 }
 
-function keysOf({ path = [] }: Issues[number]): PropertyKey[] {
+/** Returns the keys on the path of an issue. */
+export function keysOf({ path = [] }: Issues[number]): PropertyKey[] {
   return path.map((it) => typeof it === "object" ? it.key : it);
 }
 

@@ -1,6 +1,6 @@
 /**
- * The rule of a table's records: a schema decides what its code sees and replaces. The stored fields
- * that it does not declare are hidden from its reads, and outlast its writes.
+ * The rule of stored values: a schema decides what its code replaces. The stored fields that it does
+ * not declare outlast its writes. A table and a store also hide them from its reads.
  */
 import { hash } from "node:crypto";
 import { type AnySchema, isPlain, parseValue, type SchemaResult } from "../../../core/mod.ts";
@@ -39,6 +39,11 @@ export function knownPart(
     probed,
     (it) => it.issues === undefined ? withoutStripped(stored, it.value, keepsItems) : declared,
   );
+}
+
+/** True if a schema declares all fields of a value. Only zod's can show that without parsing. */
+export function isAllDeclared(schema: AnySchema, value: unknown): boolean {
+  return isZodSchema(schema) && declaredBy(schema, "output").pick(value) === value;
 }
 
 /** Parses a record. If that fails, it tries without the unknown fields, as a strict schema needs. */

@@ -48,9 +48,14 @@ export function takeDefaults(
   return structuredClone(Object.fromEntries(filled));
 }
 
+/** False if a schema is known to have no default. */
+export function mayHaveDefaults(schema: AnySchema): boolean {
+  return fillerOf(schema) !== fillNothing;
+}
+
 /** True if a top-level field gets the same defaults whatever other fields the state has. */
 export function hasIndependentDefaults(schema: AnySchema): boolean {
-  if (fillerOf(schema) === fillNothing) return true;
+  if (!mayHaveDefaults(schema)) return true;
   return isZodSchema(schema) && definitionOf(schema).type === "object";
 }
 

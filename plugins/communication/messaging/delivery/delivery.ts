@@ -480,24 +480,36 @@ export class NodeDelivery implements Delivery, Disposable {
     message: NewMessage,
     options: GuaranteedOptions,
   ): Promise<void> {
-    const { broadcastTo, signal } = options;
+    const { broadcastTo, signal, cause } = options;
     return new Promise((resolve, reject) => {
       const peer = this.#peer(node);
       const channel = peer.durable(index, store);
-      // The handler of an earlier message in the channel may await this sender.
-      const mayDeadlock = channel.size > 0 && options.isAwaited;
+      const mayDeadlock = channel.size > 0 && this.#mayBeAwaited(node, options);
       const awaitsHandling = this.#awaitsHandling(node, options) && !mayDeadlock;
+      const release = awaitsHandling ? cause?.holdAcknowledgement?.() : undefined;
       channel.append(message, (sequence, error) => {
         if (error !== undefined) {
+          release?.();
           reject(error);
           return;
         }
-        resolve(awaitsHandling ? channel.waiters.wait(sequence, signal) : undefined);
+        if (release !== undefined) channel.waiters.hold(sequence, release);
+        const senderWaits = awaitsHandling && cause === undefined;
+        resolve(senderWaits ? channel.waiters.wait(sequence, signal) : undefined);
         peer.sendSoon();
       });
       const mayVanish = broadcastTo === "client" || this.#recipients.ephemeral.has(node);
       if (broadcastTo !== undefined && mayVanish) markBroadcast(store, node, index);
     });
+  }
+
+  /** True if an earlier message to a node may wait for this one, which queues behind it. */
+  #mayBeAwaited(node: string, { cause, isAwaited = false }: GuaranteedOptions): boolean {
+    if (cause === undefined) return isAwaited;
+    // Only ephemeral nodes hold acknowledgements back, so only they can form a circle.
+    const isEphemeral = node === this.#setup.self || this.#setup.peers.link(node)?.peer.ephemeral ||
+      this.#recipients.ephemeral.has(node);
+    return cause.from.ephemeral === true && isEphemeral;
   }
 
   /** True if a send must wait for its receiver, because this node's disk promises nothing. */
@@ -517,7 +529,9 @@ export class NodeDelivery implements Delivery, Disposable {
           if (peer.unlinkedForMs >= clientAbsenceMs) peer.dropBroadcasts(store);
           continue;
         }
-        const messages = ephemeral.isGone(node) ? peer.dropBroadcasts(store) : 0;
+        if (!ephemeral.isGone(node)) continue;
+        peer.abandonWaiters();
+        const messages = peer.dropBroadcasts(store);
         if (messages === 0) continue;
         const line = "Dropped the guaranteed broadcasts to an ephemeral node that is gone.";
         this.#setup.host.log.warn(line, { node, messages });

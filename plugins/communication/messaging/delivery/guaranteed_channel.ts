@@ -5,7 +5,8 @@
  * committed in the same transaction (store.ts) as the handler's `context.transaction` writes, and
  * acknowledged once it is on disk. After a crash, either both are stored or neither is. A handler
  * that uses no transaction may have run without being recorded, and the message is then
- * redelivered.
+ * redelivered. On an ephemeral node, an acknowledgement also waits for those of the guaranteed
+ * messages that the handler has sent.
  *
  * A message whose handler fails or is missing is retried with exponential backoff. Later messages
  * wait, to keep their order.
@@ -43,7 +44,11 @@ import {
   type SqlDatabase,
   type Timer,
 } from "../../../../core/mod.ts";
-import { LostFieldError, NameFullError } from "../../../shared/calls/guaranteed.ts";
+import {
+  type HoldableMessage,
+  LostFieldError,
+  NameFullError,
+} from "../../../shared/calls/guaranteed.ts";
 import { lossLimits, setAsideReason, type Suspects } from "../../../shared/calls/suspects.ts";
 import { type Counters, type DeliveryConfig, expiredMs } from "./config.ts";
 import type { DeadLetters, QueuePhase } from "./dead_letters.ts";
@@ -107,7 +112,7 @@ interface QueuedMessage {
 }
 
 /** One attempt to handle a message. */
-class Attempt implements ArrivedMessage {
+class Attempt implements HoldableMessage {
   readonly level = "guaranteed";
   over = false;
   /**
@@ -124,6 +129,7 @@ class Attempt implements ArrivedMessage {
   constructor(
     waiting: QueuedMessage,
     readonly transaction: <T>(work: (database: SqlDatabase) => T) => T,
+    readonly holdAcknowledgement: () => () => void,
   ) {
     this.from = waiting.from;
     this.type = waiting.type;
@@ -149,6 +155,8 @@ export class GuaranteedChannel {
   #link: PeerLink | undefined;
   /** All lower sequence numbers are handled. The next commit stores this value. */
   #handled: number;
+  /** The number of holds on each message whose acknowledgement is held back. */
+  readonly #holds = new Map<number, number>();
   /** The failed attempts at the current message. */
   #failures: number;
   /** When the first attempt at the current message started. */
@@ -183,7 +191,12 @@ export class GuaranteedChannel {
 
   /** True while there is nothing to handle. */
   get idle(): boolean {
-    return this.size === 0 && !this.#committing;
+    return this.size === 0 && !this.#committing && this.#holds.size === 0;
+  }
+
+  /** The cumulative acknowledgement: all lower sequence numbers are handled, and not held back. */
+  get acknowledged(): number {
+    return Math.min(this.window.done, ...this.#holds.keys());
   }
 
   /**
@@ -287,7 +300,12 @@ export class GuaranteedChannel {
     this.#running = true;
     while (this.size > 0 && this.#retry === undefined) {
       const waiting = this.#queue[0];
-      const attempt: Attempt = new Attempt(waiting, (work) => this.#transaction(attempt, work));
+      const sequence = this.#handled;
+      const attempt: Attempt = new Attempt(
+        waiting,
+        (work) => this.#transaction(attempt, work),
+        () => this.#hold(sequence),
+      );
       const { host, counters } = this.#setup;
       if (waiting.endMs <= host.now()) {
         counters.expired++;
@@ -489,6 +507,24 @@ export class GuaranteedChannel {
     return result;
   }
 
+  /** See `HoldableMessage`. */
+  #hold(sequence: number): () => void {
+    const isAcknowledged = sequence < this.acknowledged;
+    if (isAcknowledged) return () => {};
+    this.#holds.set(sequence, (this.#holds.get(sequence) ?? 0) + 1);
+    return () => {
+      const left = this.#holds.get(sequence)! - 1;
+      if (left > 0) return void this.#holds.set(sequence, left);
+      this.#holds.delete(sequence);
+      this.#acknowledge();
+    };
+  }
+
+  #acknowledge(): void {
+    if (this.#link !== undefined) this.#setup.acknowledge(this.#link);
+    else if (this.idle) this.#setup.idle();
+  }
+
   /** Makes another message the current one. */
   #moveTo(sequence: number): void {
     this.#handled = sequence;
@@ -512,9 +548,7 @@ export class GuaranteedChannel {
     this.#committing = false;
     if (error === undefined) {
       while (this.window.done < this.#handled) this.window.finish();
-      if (this.#link !== undefined) this.#setup.acknowledge(this.#link);
-      else if (this.idle) this.#setup.idle();
-      return;
+      return this.#acknowledge();
     }
     // The commit was rolled back, so all buffered messages must be retransmitted.
     this.#clear();

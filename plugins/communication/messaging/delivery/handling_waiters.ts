@@ -1,5 +1,6 @@
 /**
- * The senders on an ephemeral node that wait until their guaranteed messages are handled.
+ * What waits on an ephemeral node until a guaranteed message is handled: its sender, or the
+ * acknowledgement of the message whose handler has sent it.
  *
  * Such a node's disk ends with its process, so storing a message there promises nothing.
  */
@@ -39,6 +40,19 @@ export class HandlingWaiters {
     if (signal?.aborted) abort();
     else signal?.addEventListener("abort", abort);
     return promise;
+  }
+
+  /** Calls `release` when a message is handled or given up. If this node stops first, it never does. */
+  hold(sequence: number, release: () => void): void {
+    this.#waiters.set(sequence, (error) => {
+      this.#waiters.delete(sequence);
+      if (error?.code !== "closed") release();
+    });
+  }
+
+  /** Ends all waits, since the receiver is an ephemeral node that is gone. */
+  abandon(): void {
+    this.#settleBelow(Infinity, () => this.#error("undelivered", "it has not returned"));
   }
 
   /** Resolves the sends of all sequence numbers below `next`. */

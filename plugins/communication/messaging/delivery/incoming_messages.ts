@@ -499,7 +499,7 @@ export class IncomingMessages implements Disposable {
       }
       const durable = state.durable[index];
       if ((state.dirty & 16 << index) !== 0 && durable !== undefined && !durable.closed) {
-        notices.push(ack("durable", index, durable.epoch, durable.window.done));
+        notices.push(ack("durable", index, durable.epoch, durable.acknowledged));
       }
     }
     state.dirty = 0;

@@ -217,6 +217,13 @@ export class OutgoingPeer implements Disposable {
     return count;
   }
 
+  /** See `HandlingWaiters.abandon`. */
+  abandonWaiters(): void {
+    for (const channel of this.channels) {
+      if (channel instanceof DurableChannel) channel.waiters.abandon();
+    }
+  }
+
   /**
    * Deletes the pending guaranteed messages and returns their number. A message that was already
    * transmitted may still arrive.

@@ -21,6 +21,7 @@ import {
   codeOf,
   type Deadlines,
   type Delivery,
+  encodeFailure,
   type Host,
   type IncomingExchange,
   type IncomingHandlers,
@@ -243,7 +244,11 @@ export class Handlers implements Disposable {
       if (!isRequest) return void this.dropped++;
       throw new MycnetError("unhandled", `this node has no handler for "${name}"`);
     };
-    return { name, handler };
+    return {
+      name,
+      handler,
+      checkFields: this.#types.get(type)?.byRoute.get(route ?? "")?.checkFields,
+    };
   }
 
   /**
@@ -272,12 +277,13 @@ export class Handlers implements Disposable {
   }
 
   /**
-   * True if the running code may be handling a guaranteed message that `node` waits for. To wait for
-   * that node's handlers in turn would deadlock.
+   * Returns the guaranteed message that the running code may be handling, and that `node` may wait
+   * for. To wait for that node's handlers in turn would deadlock.
    */
-  mayBeAwaitedBy(node: string): boolean {
-    if (guaranteedInvocation.getStore()?.over === false) return true;
-    return this.#guaranteed.values().some((it) => it.isReadByLoop && it.from.id === node);
+  causeOfSend(node: string): ArrivedMessage | undefined {
+    const own = guaranteedInvocation.getStore();
+    if (own?.over === false) return own.arrived;
+    return this.#guaranteed.values().find((it) => it.isReadByLoop && it.from.id === node)?.arrived;
   }
 
   /** The message names of the running handlers. */
@@ -383,7 +389,7 @@ export class Handlers implements Disposable {
 
   /** Handles a `high` or guaranteed message. */
   #acknowledged(message: ArrivedMessage): MessageVerdict {
-    const { type, fields, from, level, body } = message;
+    const { type, fields, from, level } = message;
     if (this.#begins === "nothing") return "busy";
     if (this.#begins === "unkept" && level === "guaranteed") return "busy";
     const gate = this.#closedGate(type, fields.route);
@@ -398,10 +404,8 @@ export class Handlers implements Disposable {
       this.dropped++;
       return "unhandled";
     }
-    if (level === "guaranteed" && fields.metadata !== undefined) {
-      const reason = known.checkFields?.(body, fields.metadata);
-      if (reason !== undefined) return Promise.reject(new LostFieldError(reason));
-    }
+    const body = checkedBody(known, fields, message.body);
+    if (LostFieldError.is(body)) return Promise.reject(body);
     const places = slotsOf(body);
     if (!this.#handled.take(from.id, known.name, places)) {
       return level === "high" ? "busy" : Promise.reject(new NameFullError());
@@ -425,9 +429,15 @@ export class Handlers implements Disposable {
     known: HandlerEntry,
     exchange: IncomingExchange,
     fields: MessageFields,
-    body: Uint8Array,
+    sent: Uint8Array,
   ): IncomingHandlers | undefined {
     const { peer } = exchange.link;
+    const body = checkedBody(known, fields, sent);
+    if (LostFieldError.is(body)) {
+      const message = `"${known.name}" was not handled: ${body.message}`;
+      exchange.fail(encodeFailure({ code: "unavailable", message }));
+      return undefined;
+    }
     const places = slotsOf(body);
     if (!this.#handled.take(peer.id, known.name, places)) {
       const message =
@@ -488,6 +498,15 @@ export class Handlers implements Disposable {
     this.#keep(invocation);
     return handlers;
   }
+}
+
+/** Returns the payload for a handler, or the error if its schema lacks a field that was sent. */
+function checkedBody(
+  { checkFields }: HandlerEntry,
+  { metadata }: MessageFields,
+  body: Uint8Array,
+): Uint8Array | LostFieldError {
+  return checkFields === undefined || metadata === undefined ? body : checkFields(body, metadata);
 }
 
 /** Returns a handler that a gate observes. */

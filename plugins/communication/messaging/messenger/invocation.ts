@@ -81,6 +81,8 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
   readonly timeLeftMs: number | undefined;
   readonly reliability: ReliabilityLevel;
   readonly redelivered: boolean;
+  /** Set for an acknowledged message. */
+  readonly arrived: ArrivedMessage | undefined;
   /** The error, once the invocation has failed. */
   failure: unknown;
   /** Set by `withFencing` if the handler has to wait for the check of its fencing token. */
@@ -88,7 +90,6 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
   /** Set by `node.messages`, whose loop handles the message outside the handler's async context. */
   isReadByLoop = false;
   readonly #setup: InvocationSetup;
-  readonly #arrived: ArrivedMessage | undefined;
   #finished: PromiseWithResolvers<void> | undefined;
   readonly #exchange: IncomingExchange | undefined;
   #deadline: Deadline | undefined;
@@ -118,7 +119,7 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
   ) {
     this.#setup = setup;
     this.#exchange = exchange;
-    this.#arrived = arrived;
+    this.arrived = arrived;
     this.from = from;
     this.reliability = arrived?.level ?? "best-effort";
     this.redelivered = arrived?.redelivered ?? false;
@@ -139,7 +140,7 @@ export class Invocation implements MessageContext, IncomingHandlers, IntrusiveSe
   }
 
   transaction<T>(work: (database: SqlDatabase) => T): T {
-    const transaction = this.#arrived?.transaction;
+    const transaction = this.arrived?.transaction;
     if (transaction !== undefined) {
       const result = transaction(work);
       this.#noted = true;

@@ -61,10 +61,10 @@ import {
   type SendOptions,
   type Span,
   textOf,
-  type TypedSendOptions,
+  type WithSchema,
 } from "../../../../core/mod.ts";
 import { usualDrainMs } from "../../../../core/node/drain.ts";
-import { type FieldCheck, fieldMetadata } from "./message_fields.ts";
+import { type FieldCheck, fieldMetadata, withDefaults } from "./message_fields.ts";
 import { guardOwner, runningWork } from "../../../shared/node/owner_guard.ts";
 import type { GuaranteedOptions } from "../../../shared/calls/guaranteed.ts";
 import { checkIdempotencyKey, wireKey } from "../../../shared/calls/idempotency_key.ts";
@@ -411,7 +411,8 @@ export class NodeMessenger implements ByteSender, Disposable {
 
   /** Returns the options of a guaranteed message. Call it in the sender's async context. */
   #withoutDeadlock(node: string, options: SendOptions): GuaranteedOptions {
-    return this.#handlers.mayBeAwaitedBy(node) ? { ...options, resolvesWhenStored: true } : options;
+    const cause = this.#handlers.causeOfSend(node);
+    return cause === undefined ? options : { ...options, cause };
   }
 
   /** Returns the start of this node, while it is still learning which others there are. */
@@ -538,13 +539,14 @@ export class NodeMessenger implements ByteSender, Disposable {
     level: AcknowledgedLevel,
     { type, route }: ResolvedType,
     bytes: Uint8Array,
-    options: TypedSendOptions,
+    options: SendOptions & WithSchema,
   ): Promise<void> {
     const { affinity: affinityKey, fencingEpoch } = options;
     const schema = level === "guaranteed" ? options[payloadSchema] : undefined;
     const metadata = schema && fieldMetadata(schema, bytes);
     const fields = { route, metadata, affinityKey, fencingEpoch, trace: this.#tracing.outgoing() };
-    const sending = this.#delivery.send(node, level, type, fitAffinity(fields), bytes, options);
+    const body = schema === undefined ? bytes : withDefaults(schema, bytes);
+    const sending = this.#delivery.send(node, level, type, fitAffinity(fields), body, options);
     // Delivery catches a guaranteed message's error to count it. If nobody awaits a typed one, the
     // error must still be an unhandled rejection.
     return schema === undefined ? sending : sending.then();
@@ -604,9 +606,11 @@ export class NodeMessenger implements ByteSender, Disposable {
     name: string,
     bytes: Uint8Array,
     leftMs: number,
-    options: RequestOptions,
+    options: RequestOptions & WithSchema,
   ): Promise<Uint8Array<ArrayBuffer>> {
     const { priority, signal, affinity: affinityKey, fencingEpoch } = options;
+    // The runtime's own requests may have optional fields that an older release ignores.
+    const schema = isApplicationMessage(name) ? options[payloadSchema] : undefined;
     const idempotencyKey = options.idempotencyKey && wireKey(options.idempotencyKey);
     const peer = link.peer.id;
     const tracing = this.#tracing;
@@ -621,6 +625,7 @@ export class NodeMessenger implements ByteSender, Disposable {
         type,
         fitAffinity({
           route,
+          metadata: schema && fieldMetadata(schema, bytes),
           priority,
           deadlineMs,
           trace,

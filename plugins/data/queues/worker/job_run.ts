@@ -39,14 +39,13 @@ import {
 } from "../../../../core/mod.ts";
 import { asStoredWork } from "../../../shared/calls/stored_work.ts";
 import { hasUnknownOutcome, isUnfinishedCall } from "../../../shared/calls/unknown_outcome.ts";
-import { lostFieldReason } from "../../../shared/fields/sent_fields.ts";
+import { lostFieldReason, parseSent } from "../../../shared/fields/sent_fields.ts";
 import { shortageDelayMs } from "../../../shared/node/memory_shortage.ts";
 import { encodeValue } from "../../shared/jobs.ts";
 import { parseTraceparent, type Tracing } from "../../../shared/calls/tracing.ts";
 import { newerVersionReason, type Outcome, unstarted } from "../state/outcome.ts";
 import { describeThrown } from "./thrown.ts";
 import type { Assignment } from "../requests/wire.ts";
-import { logDroppedFields } from "../../shared/dropped_fields.ts";
 
 /** How long an aborted handler gets to end before its attempt is reported without it, in ms. */
 export const abortGraceMs = 1000;
@@ -197,12 +196,10 @@ export class JobRun {
     const { definition: { queue }, handler } = this.#owner;
     let stage: Stage = "input";
     try {
-      const stored = this.#decodeInput();
-      const parsed = await parseValue(queue.input, stored);
+      const parsed = await parseSent(queue.input, this.#decodeInput(), this.job.fields);
       if (parsed.issues) {
         throw new Error(`the input does not match its schema: ${formatIssues(parsed.issues)}`);
       }
-      this.#logDroppedFields(stored, parsed.value);
 
       stage = "handler";
       const call = () => handler(parsed.value, this.#context());
@@ -235,12 +232,6 @@ export class JobRun {
     const lostField = lostFieldReason({ schema, retiredFields }, stored, fields);
     if (lostField !== undefined) throw new Error(lostField);
     return stored;
-  }
-
-  #logDroppedFields(stored: unknown, parsed: unknown): void {
-    const { log, definition: { name, queue: { retiredFields } } } = this.#owner;
-    const input = { kind: "job", subject: name, stored, parsed, retiredFields } as const;
-    logDroppedFields(log, input, { queue: name, id: this.job.id });
   }
 
   #outcomeOfError(error: unknown, stage: Stage): Outcome {

@@ -11,7 +11,6 @@ import {
   copyOf,
   formatIssues,
   isPlain,
-  isTable,
   type SessionBulk,
   type SessionDefinition,
   textOf,
@@ -59,9 +58,8 @@ export async function planUpdate(
 ): Promise<PlannedWrite | undefined> {
   const { state: schema, stateVersion = 1 } = definition.session;
   const before = encodeState(state);
-  // A table's record keeps the stored fields that this schema does not declare, unless retired.
-  const keepsFields = isTable(definition) &&
-    hasStrippedFields(state, await knownPart(schema, state));
+  // A state keeps the stored fields that this schema does not declare, unless they are retired.
+  const keepsFields = hasStrippedFields(state, await knownPart(schema, state));
   const session = { key, state };
   const result = await update(state, session);
   const isRetired = retiredIn("update", definition.retiredFields);

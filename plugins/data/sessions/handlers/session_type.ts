@@ -46,6 +46,7 @@ import {
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { oldestFormat } from "../../../shared/node/cluster_format.ts";
 import { strippedFields } from "../../../shared/records/unknown_fields.ts";
+import { isAllDeclared } from "../../../shared/records/known_fields.ts";
 import { sentFieldsOf } from "../../../shared/fields/sent_fields.ts";
 import { andThen, type Eventual } from "../../../shared/records/eventual.ts";
 import type {
@@ -55,6 +56,7 @@ import type {
   VersionedState,
 } from "../requests/states.ts";
 import { fillDefaults } from "../../../shared/records/state_defaults.ts";
+import { pinDefaults } from "../../../shared/records/stored_defaults.ts";
 import type { OutboxReceiver } from "../../shards/outbox/receiver.ts";
 import { checkLimit } from "../../shards/rows/limits.ts";
 import { isParked } from "../../shards/rows/stored_timers.ts";
@@ -153,6 +155,8 @@ interface DraftStart {
   readonly state: Uint8Array;
   /** True if it has defaults that the session's record lacks. */
   readonly hasNewDefaults: boolean;
+  /** True unless the schema is known to declare all its fields. */
+  readonly mayHaveUnknownFields?: boolean;
 }
 
 const retention: Retention = {
@@ -277,7 +281,7 @@ export class SessionType implements ShardType {
 
   /**
    * Validates an operator's state, and returns it in the form to store. Unknown fields are kept.
-   * @param isEdited true if it was made from a stored state. A table then keeps the unknown fields
+   * @param isEdited true if it was made from a stored state. It then keeps the unknown fields
    * that a strict schema would refuse.
    */
   accept(key: string, given: VersionedState, isEdited = false): Eventual<Uint8Array> {
@@ -320,9 +324,9 @@ export class SessionType implements ShardType {
 
     const change = this.#changeOf(draft, start, invocation);
     if (change === "none") return { result, state: undefined };
-    const origin = start.state === noState
-      ? undefined
-      : { kind: "handled" as const, state: start.state };
+    const origin = start.mayHaveUnknownFields
+      ? { kind: "handled" as const, state: start.state }
+      : undefined;
     // The state is taken before any await, since it may share objects with the next handler's.
     const [state] = await Promise.all([
       change === "effects" ? start.state : this.#encodeState(draft.state, "the state", origin),
@@ -392,6 +396,11 @@ export class SessionType implements ShardType {
   /** True if a fixed life has ended, although the session may not have been deleted yet. */
   hasExpired({ record, lifetime }: Pick<DraftSubject, "record" | "lifetime">): boolean {
     return this.expires && record !== undefined && lifetime.hasEnded(record, this.host.wallTime());
+  }
+
+  /** See `ShardType`. The rule in force on a shard may be longer than that of this host's code. */
+  mayHaveExpired(record: SessionRecord): boolean {
+    return this.expires && this.lifetime.endOf(record) <= this.host.wallTime();
   }
 
   /** Returns the write that defers a session's expiry after a read, if one is due. */
@@ -481,11 +490,13 @@ export class SessionType implements ShardType {
     try {
       if (!(before instanceof Uint8Array)) throw before.error;
       draft.state = decodeState(before);
-      const hasNewDefaults = fillDefaults(this.definition.session.state, draft.state);
+      const schema = this.definition.session.state;
+      const hasNewDefaults = fillDefaults(schema, draft.state);
+      const mayHaveUnknownFields = !method.readOnly && !isAllDeclared(schema, draft.state);
       const state = hasNewDefaults ? encode(draft.state, "state") : before;
       // Assigning a state creates the session, even if it equals the initial state.
       if (record === undefined && !method.readOnly) noteAssignments(draft, effects);
-      return { state, hasNewDefaults };
+      return { state, hasNewDefaults, mayHaveUnknownFields };
     } catch (error) {
       forbidState(draft, error);
       return { state: record?.state ?? noState, hasNewDefaults: false };
@@ -524,23 +535,27 @@ export class SessionType implements ShardType {
     }
     for (const timer of effects.timers) {
       if (old.includes(timer)) continue;
-      const schema = this.methods.get(timer.method)!.input;
-      const what = `the input of timer "${timer.name}"`;
-      this.#stampOrigin(effects, timer, schema, await validated(schema, decode(timer.input), what));
+      const stamped = await this.#stamped(timer);
+      effects.timers = effects.timers.map((it) => it === timer ? stamped : it);
     }
   }
 
-  /** By a timer's origin, a host with other code notices that it would lose fields of the input. */
-  #stampOrigin(effects: Effects, timer: StoredTimer, schema: AnySchema, parsed: unknown): void {
-    const { name, due, method, input, failures, policy } = timer;
+  /**
+   * Validates a new timer, and returns it with its input's defaults and its origin. By that, a host
+   * with other code notices that it would lose fields of the input.
+   */
+  async #stamped(timer: StoredTimer): Promise<StoredTimer> {
+    const { name, due, method, failures, policy } = timer;
     const { version } = this.definition;
-    const sent = decode(input);
+    const schema = this.methods.get(method)!.input;
+    const sent = decode(timer.input);
+    const output = await validated(schema, sent, `the input of timer "${name}"`);
+    const { bytes: input } = await pinDefaults(schema, { bytes: timer.input, input: sent, output });
     const sentFields = sentFieldsOf(schema, sent);
     // With the first version and no listed fields, a stamp would tell a reader nothing.
-    if (version <= 1 && sentFields === undefined) return;
-    const origin = { version, strippedFields: strippedFields(sent, parsed).length, sentFields };
-    const stamped = { name, due, method, input, failures, policy, origin };
-    effects.timers = effects.timers.map((it) => it === timer ? stamped : it);
+    if (version <= 1 && sentFields === undefined) return { ...timer, input };
+    const origin = { version, strippedFields: strippedFields(sent, output).length, sentFields };
+    return { name, due, method, input, failures, policy, origin };
   }
 
   #encodeState(state: unknown, what: string, origin?: Origin): Eventual<Uint8Array> {

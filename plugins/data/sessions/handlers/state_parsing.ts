@@ -3,11 +3,11 @@
  *
  * Parsing strips the fields that this host's schema does not declare. During a deploy, other code
  * may have stored such unknown fields, so those of the previous state are put back afterwards.
+ * A handler cannot drop one either, unless it is retired.
  */
 import {
   type AnySchema,
   formatIssues,
-  isTable,
   parseValue,
   type SchemaResult,
   type SessionDefinition,
@@ -32,7 +32,10 @@ export interface Origin {
 /** A schema has refused a value that the host's own code produced. */
 export class SchemaMismatch extends TypeError {}
 
-/** Returns a state as it is to be stored. @throws {SchemaMismatch} if the schema refuses it. */
+/**
+ * Returns a state as it is to be stored. @throws {SchemaMismatch} if the schema refuses it.
+ * @param origin may be left out if it has no unknown fields.
+ */
 export function parseState(
   definition: SessionDefinition,
   state: unknown,
@@ -43,13 +46,14 @@ export function parseState(
   if (origin === undefined) {
     return andThen(parseStorable(schema, state), (it) => checkedValue(it, what));
   }
-  const isRecord = isTable(definition) && origin.kind !== "imported";
-  const result = isRecord ? parseKnown(schema, state) : parseStorable(schema, state);
+  const result = origin.kind === "imported"
+    ? parseStorable(schema, state)
+    : parseKnown(schema, state);
   const kept = andThen(
     result,
     (it) => withCarriedFields(schema, state, checkedValue(it, what), origin),
   );
-  if (!isRecord || origin.kind !== "handled") return kept;
+  if (origin.kind !== "handled") return kept;
   const isRetired = retiredIn("update", definition.retiredFields);
   return andThen(
     kept,

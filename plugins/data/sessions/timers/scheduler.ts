@@ -32,7 +32,7 @@ import {
   inCleanContext,
   LazyTimer,
   parseDuration,
-  parseValue,
+  type parseValue,
   partsOf,
   type RateLimitedLogger,
 } from "../../../../core/mod.ts";
@@ -45,7 +45,7 @@ import {
 } from "../../../shared/calls/suspects.ts";
 import type { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { strippedFields } from "../../../shared/records/unknown_fields.ts";
-import { lostFieldReason } from "../../../shared/fields/sent_fields.ts";
+import { lostFieldReason, parseSent } from "../../../shared/fields/sent_fields.ts";
 import { isShortage } from "../../../shared/node/memory_shortage.ts";
 import { type Calls, idempotencyMs } from "../calls/calls.ts";
 import { Effects } from "../handlers/draft.ts";
@@ -68,7 +68,6 @@ import { lossesOf, withLosses } from "../../shards/rows/stored_timers.ts";
 import type { Counters } from "../../shards/term/shard_type.ts";
 import type { Term } from "../../shards/term/term.ts";
 import type { TermPart } from "../../shards/term/term_part.ts";
-import { logDroppedFields } from "../../shared/dropped_fields.ts";
 import type { RunningTimers } from "./running_timers.ts";
 import { TimerLosses } from "./timer_losses.ts";
 
@@ -423,11 +422,9 @@ export class Scheduler implements TermPart {
     const method = type.methods.get(timer.method);
     try {
       if (method === undefined) throw new TypeError(`${type.name} has no method "${timer.method}"`);
-      const sent = decode(timer.input);
-      const parsed = await this.#parseInput(timer, method, sent);
+      const parsed = await this.#parseInput(timer, method, decode(timer.input));
       if (!term.isOpen) return "abandoned";
       const input = this.#checkedInput(timer, parsed);
-      this.#logDroppedFields(key, timer, method, sent, input);
 
       const effects = new Effects([...others, ...afterSuccess(timer, this.#host.wallTime())]);
       const call = this.#contextOf(method);
@@ -463,24 +460,10 @@ export class Scheduler implements TermPart {
     const reader = { schema: method.input, method: method.name, retiredFields };
     const reason = lostFieldReason(reader, sent, timer.origin?.sentFields);
     if (reason !== undefined) throw new NewerInputError(`the input cannot be read: ${reason}`);
-    const parsing = Promise.resolve(parseValue(method.input, sent));
+    const parsing = Promise.resolve(parseSent(method.input, sent, timer.origin?.sentFields));
     return term.beforeDeadline(parsing, defaultTimeoutMs, () => {
       return new CallError("deadline_exceeded", "the schema of the input did not answer");
     });
-  }
-
-  #logDroppedFields(
-    key: string,
-    timer: StoredTimer,
-    method: SessionMethod,
-    stored: unknown,
-    parsed: unknown,
-  ): void {
-    const { type, log } = this.#dependencies;
-    const { retiredFields } = type.definition;
-    const subject = `${type.name}/${method.name}`;
-    const where = { type: type.name, key, timer: timer.name };
-    logDroppedFields(log, { kind: "timer", subject, stored, parsed, retiredFields }, where);
   }
 
   /** Returns a timer's parsed input, unless it is invalid or has lost fields of newer code. */

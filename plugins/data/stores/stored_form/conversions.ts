@@ -6,7 +6,8 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { parseValue, type Schema } from "../../../../core/mod.ts";
-import { entriesOf, kindOf, type Path, snapshotOf } from "./snapshot.ts";
+import { entriesOf, kindOf, type Path } from "../../../shared/records/containers.ts";
+import { snapshotOf } from "./snapshot.ts";
 
 /** One place of a value. */
 interface Versions {

@@ -9,7 +9,8 @@
 import { decode } from "@mycnet/protocols/codec";
 import { MycnetError, parseValue, type Schema } from "../../../../core/mod.ts";
 import { pairItems } from "./pairing.ts";
-import { entriesOf, kindOf, type Path, type Snapshot, snapshotOf, valueAt } from "./snapshot.ts";
+import { entriesOf, kindOf, type Path, valueAt } from "../../../shared/records/containers.ts";
+import { type Snapshot, snapshotOf } from "./snapshot.ts";
 
 /** How many arrays, and how many field names, one merge tests with an extra parse each. */
 const maxProbes = 32;

@@ -1,5 +1,6 @@
 /** Snapshots of values, to tell later which parts a program has changed or mutated. */
 import { inspect } from "node:util";
+import { type ContainerKind, entriesOf, kindOf } from "../../../shared/records/containers.ts";
 
 /** The state of a value at one moment. */
 export interface Snapshot {
@@ -11,47 +12,8 @@ export interface Snapshot {
   readonly children: ReadonlyMap<unknown, Snapshot>;
 }
 
-/** The values whose parts are tracked one by one. */
-export type ContainerKind = "array" | "map" | "object" | "set";
-
-/** The keys that lead to a part of a value. */
-export type Path = readonly unknown[];
-
 const noChildren: ReadonlyMap<unknown, Snapshot> = new Map();
 const whole = { depth: 32, maxArrayLength: null, maxStringLength: null, breakLength: Infinity };
-
-/** The container kind of a value, or undefined for any other value. */
-export function kindOf(value: unknown): ContainerKind | undefined {
-  if (typeof value !== "object" || value === null) return undefined;
-  const prototype = Object.getPrototypeOf(value);
-  if (prototype === Object.prototype || prototype === null) return "object";
-  if (prototype === Array.prototype) return "array";
-  if (prototype === Set.prototype) return "set";
-  return prototype === Map.prototype ? "map" : undefined;
-}
-
-/** The keys and values of a container. */
-export function entriesOf(container: unknown): Iterable<[unknown, unknown]> {
-  if (container instanceof Set) return [...container].entries();
-  if (Array.isArray(container) || container instanceof Map) return container.entries();
-  return Object.entries(container as object);
-}
-
-/** One part of a container, or undefined. */
-export function childOf(container: unknown, key: unknown): unknown {
-  if (container instanceof Map) return container.get(key);
-  if (container instanceof Set && typeof key === "number") {
-    return container.values().drop(key).next().value;
-  }
-  if (kindOf(container) === undefined) return undefined;
-  const record = container as Record<string, unknown>;
-  return Object.hasOwn(record, key as string) ? record[key as string] : undefined;
-}
-
-/** The part of a value at a path, or undefined. */
-export function valueAt(value: unknown, path: Path): unknown {
-  return path.reduce(childOf, value);
-}
 
 /**
  * Takes a snapshot.

@@ -11,7 +11,7 @@ import {
   type WriteOptions,
 } from "../../../../core/mod.ts";
 import { keyPart } from "../../../shared/shards/paging.ts";
-import { kindOf } from "../stored_form/snapshot.ts";
+import { kindOf } from "../../../shared/records/containers.ts";
 
 const { signal } = nullable<Pick<CoordinationOptions, "signal">>({ signal: option.signal });
 

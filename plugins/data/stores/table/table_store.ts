@@ -44,6 +44,7 @@ import {
 import { storeTable } from "../../../shared/stores/tables.ts";
 import { StoreCodec } from "./codec.ts";
 import { checkKeyCount, checkPrimaryKey, checkTotalSize, checkValueSize } from "./write_limits.ts";
+import type { UnreadableValues } from "./unreadable_values.ts";
 import { listRules, readRules, updateRules, watchAllRules, writeRules } from "./options.ts";
 
 /** The number of attempts of {@linkcode SharedStore.update} before it backs off. */
@@ -63,6 +64,15 @@ interface Extras {
   readonly expiresAt?: number | undefined;
   /** One more condition. */
   readonly guard?: TableComparison | undefined;
+  /** The value that an update changes, if only another version's schema accepts it. */
+  readonly refused?: unknown;
+}
+
+/** The parts of a node that a program's store uses. */
+interface StoreSetup {
+  /** Waits for the engine that replaces a stopped one. Returns false if none will. */
+  readonly replaced?: (signal: AbortSignal) => Promise<boolean>;
+  readonly unreadable?: UnreadableValues;
 }
 
 /** A shared store in one table of an engine. */
@@ -72,17 +82,16 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
   readonly #name: string;
   readonly #table: string;
   readonly #codec: StoreCodec;
-  readonly #replaced: ((signal: AbortSignal) => Promise<boolean>) | undefined;
+  readonly #setup: StoreSetup;
 
-  /** @param replaced waits for the engine that replaces a stopped one; false if none will. */
   constructor(
     host: Host,
     engine: () => StoreEngine,
     name: string,
     schema: S,
-    replaced?: (signal: AbortSignal) => Promise<boolean>,
+    setup: StoreSetup = {},
   ) {
-    this.#replaced = replaced;
+    this.#setup = setup;
     checkName(name);
     this.#host = host;
     this.#engine = engine;
@@ -94,7 +103,7 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
   async get(key: string, options?: CoordinationOptions): Promise<SchemaOutput<S> | undefined> {
     validateOptions("store.get", options ??= undefined, readRules);
     const entry = await this.#entry(this.#table, key, options);
-    return entry && await this.#codec.parse(key, entry.value) as SchemaOutput<S>;
+    return entry && (await this.#parsed(entry)).value;
   }
 
   async record(
@@ -156,14 +165,19 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     const untilMs = this.#host.now() + parseDuration(options.timeout ?? "10s", "timeout");
     for (let tries = 1;; tries++) {
       const { entry, extras } = await this.#readForUpdate(key, options);
-      const present = entry && await this.#codec.edit(key, entry.value);
+      const present = entry &&
+        await this.#codec.edit(key, entry.value).catch((error) => this.#failRead(key, error));
       const next = await change(present?.value as SchemaOutput<S> | undefined);
       const input = present !== undefined && next !== undefined
-        ? await this.#codec.inputOfUpdate(key, next, present.merge)
+        ? await this.#codec.inputOfUpdate(key, next, present)
         : next;
       try {
         const expect = { [key]: entry?.revision ?? 0 };
-        await this.#write(undefined, [[key, input]], { ...options, expect }, extras);
+        const refused = present?.refused;
+        await this.#write(undefined, [[key, input]], { ...options, expect }, {
+          ...extras,
+          refused,
+        });
         return next;
       } catch (error) {
         if (codeOf(error) !== "conflict" || this.#host.now() >= untilMs) throw error;
@@ -223,7 +237,7 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     const ends = anySignal(signal, call.signal, over.signal);
     try {
       do yield* this.#engine().watch(this.#table, ends, range); while (
-        await this.#replaced?.(ends)
+        await this.#setup.replaced?.(ends)
       );
     } finally {
       over.abort();
@@ -235,7 +249,7 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     method: string | undefined,
     values: readonly [string, unknown][],
     options: WriteOptions = {},
-    { expiresAt, guard }: Extras = {},
+    { expiresAt, guard, refused }: Extras = {},
   ): Promise<number> {
     if (method !== undefined) validateOptions(method, options, writeRules);
     const { expect = {}, under, ttl } = options;
@@ -248,7 +262,9 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
       checkKey(key);
       const checkSize = (bytes?: Uint8Array) => checkValueSize(this.#name, key, bytes, isLatent);
       // Awaiting a plain value would double the cost of a write.
-      const encoding = value === undefined ? undefined : this.#codec.encode(key, value, checkSize);
+      const encoding = value === undefined
+        ? undefined
+        : this.#codec.encode(key, value, checkSize, refused);
       const write = { table, key, value: encoding instanceof Promise ? await encoding : encoding };
       checkSize(write.value); // Its defaults may have been added.
       then.push(write);
@@ -365,7 +381,21 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
   }
 
   async #parsed({ key, value, revision }: TableEntry): Promise<StoreRecord<SchemaOutput<S>>> {
-    return { key, value: await this.#codec.parse(key, value) as SchemaOutput<S>, revision };
+    try {
+      return { key, value: await this.#codec.parse(key, value) as SchemaOutput<S>, revision };
+    } catch (error) {
+      return this.#failRead(key, error);
+    }
+  }
+
+  /** Rethrows the error of a read. An unreadable value also goes into the node's health. */
+  #failRead(key: string, error: unknown): never {
+    if (codeOf(error) !== "corrupted") throw error;
+    this.#setup.unreadable?.add(this.#name, key, async () => {
+      const entry = await this.#entry(this.#table, key);
+      if (entry !== undefined) await this.#codec.parse(key, entry.value);
+    });
+    throw error;
   }
 
   /** Parses entries, and reports those that do not match the schema instead of returning them. */

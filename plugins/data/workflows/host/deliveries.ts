@@ -44,7 +44,7 @@ import {
 } from "./call.ts";
 import { keepEarlySignal, logDroppedSignal } from "./early_signals.ts";
 import type { ShardRuns } from "./shard_runs.ts";
-import { checkOpen, logDroppedSignalFields } from "./signals.ts";
+import { checkOpen } from "./signals.ts";
 import { hasMessages, mentionsRun } from "./staged_ids.ts";
 import { newRunRecord, startingVersion, startRun } from "./starts.ts";
 
@@ -308,7 +308,7 @@ function runOfStart(ref: RunRef, start: Start): RunRecord {
 
 /** A signal stays unparsed if this node lacks the run's version, the signal or one of its fields. */
 function storedSignal(
-  { runs, id }: RunRef,
+  { runs }: RunRef,
   run: RunRecord,
   { name, value, fields }: Signal,
 ): StoredValue {
@@ -324,7 +324,5 @@ function storedSignal(
   }
   const reader = signalReader(definition, name);
   const sent = decode(value);
-  const stored = waitingValue(reader, sent, fields) ?? parsedValue(reader, sent);
-  logDroppedSignalFields({ runs, id }, reader, sent, stored);
-  return stored;
+  return waitingValue(reader, sent, fields) ?? parsedValue(reader, sent);
 }

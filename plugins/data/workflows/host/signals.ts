@@ -16,7 +16,6 @@ import {
   signalReader,
   type StoredValue,
   unparsedValue,
-  type ValueReader,
 } from "../state/sent_values.ts";
 import { hashOf, replySchema } from "../state/values.ts";
 import { fieldsOfCall } from "../requests/sent_fields.ts";
@@ -31,7 +30,6 @@ import {
 } from "./call.ts";
 import { addSignalKey, hasSignalKey, signalKeyOf } from "./signal_keys.ts";
 import { newRun, startRun } from "./starts.ts";
-import { logDroppedFields } from "../../shared/dropped_fields.ts";
 
 /**
  * Stores a signal, and first the run if the request may start it.
@@ -84,7 +82,6 @@ function acceptedSignal(call: Call, run: RunRecord, request: SignalRequest): Sto
   );
   const reader = signalReader(definition, name);
   const stored = acceptedValue(reader, value, fields);
-  logDroppedSignalFields(call, reader, value, stored);
   if (wantsReply) checkHasReply(definition, name);
   return stored;
 }
@@ -92,24 +89,6 @@ function acceptedSignal(call: Call, run: RunRecord, request: SignalRequest): Sto
 /** @throws if the workflow declares no reply to a signal. */
 function checkHasReply(definition: WorkflowDefinition, name: string): void {
   replySchema(definition, name);
-}
-
-/** Logs the fields of a signal that its stored form lacks. */
-export function logDroppedSignalFields(
-  { runs: { workflow }, id }: RunRef,
-  { method: name, retiredFields }: ValueReader,
-  value: unknown,
-  { bytes }: StoredValue,
-): void {
-  const subject = `${workflow.name}/${name}`;
-  const signal = {
-    kind: "signal",
-    subject,
-    stored: value,
-    parsed: decode(bytes),
-    retiredFields,
-  } as const;
-  logDroppedFields(workflow.parts.log, signal, { workflow: workflow.name, id, signal: name });
 }
 
 /** @throws `conflict` if a run has ended; `overloaded` if it has too many signals to receive. */

@@ -12,7 +12,7 @@ export const request: Kind = {
   name: "request",
   guarantee: "at most once",
   define(name, version) {
-    const message = defineMessage(`custom.${name}`, looseSchemaOf(version), z.null());
+    const message = defineMessage(`custom.${name}`, schemaOf(version), z.null());
     return {
       serve: (node, run) => node.handle(message, (input) => run(input).then(() => null)),
       submit: (node, input, options) => node.request("server", message, input, options),

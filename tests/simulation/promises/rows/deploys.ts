@@ -30,7 +30,7 @@ export const newField: WorkPromise = {
   sentence: "No handler runs without a field that its caller's version has, also after a " +
     "rollback. The work waits for that version, or its caller gets an error.",
   exceptions: [{
-    kinds: ["request", "best-effort message", "high message", "topic"],
+    kinds: ["best-effort message", "high message", "topic"],
     reason:
       "It is not stored and has no version, so the receiver's schema decides: `z.looseObject` keeps the " +
       "field, and `z.object` drops it. Deploy receivers first, or use a new name.",

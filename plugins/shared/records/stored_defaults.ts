@@ -1,5 +1,6 @@
 /**
- * Writes a schema's defaults into the stored form, so that a generated one reads the same each time.
+ * Writes a schema's defaults into a stored input, so that it reads the same each time. Stores and
+ * stored work keep inputs, which each reader parses again.
  *
  * A Standard Schema does not say which fields have defaults. So each field that the output has and
  * the input lacks is tried as input. It is kept if the schema reads it and gives it back unchanged,
@@ -7,21 +8,22 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { isDeepStrictEqual } from "node:util";
-import { parseValue, type Schema } from "../../../../core/mod.ts";
-import { childOf, entriesOf, kindOf, type Path, valueAt } from "./snapshot.ts";
+import { type AnySchema, parseValue, type SchemaResult } from "../../../core/mod.ts";
+import { childOf, entriesOf, kindOf, type Path, valueAt } from "./containers.ts";
+import { andThen, type Eventual } from "./eventual.ts";
 
 /** Each round drops the fields that the one before found to be no defaults. */
 const maxRounds = 4;
 
 /** A field of the output that the input lacks. */
-export interface AddedField {
+interface AddedField {
   readonly parent: Path;
   readonly key: string;
   readonly value: unknown;
 }
 
 /** Finds the fields that parsing has added. */
-export function addedFields(
+function addedFields(
   input: unknown,
   output: unknown,
   path: unknown[] = [],
@@ -46,48 +48,67 @@ export interface PinnedForm {
   readonly isStable: boolean;
 }
 
-/** Adds to a stored form those of `added` that are defaults. `output` is what it was parsed to. */
-export async function pinDefaults(
-  schema: Schema<unknown, unknown>,
-  bytes: Uint8Array,
-  output: unknown,
-  added: readonly AddedField[],
-): Promise<PinnedForm> {
-  let fields = added.filter(isEncodable);
-  for (let round = 0; round < maxRounds; round++) {
-    const read = new Set<AddedField>();
-    const input = withFields(bytes, fields, read);
-    const result = await parseValue(schema, input);
-    const isSame = result.issues === undefined && isDeepStrictEqual(result.value, output);
-    const refused = new Set(
-      result.issues?.flatMap(({ path = [] }) =>
-        path.map((_, i) => pathName(path.slice(0, i + 1).map(segmentKey)))
-      ),
-    );
+/** An encoded input, with what its schema has made of it. */
+export interface ParsedInput {
+  readonly bytes: Uint8Array;
+  readonly input: unknown;
+  readonly output: unknown;
+}
+
+/** Adds the defaults that parsing has filled in. Returns a promise only if the schema does. */
+export function pinDefaults(schema: AnySchema, parsed: ParsedInput): Eventual<PinnedForm> {
+  const added = addedFields(parsed.input, parsed.output);
+  if (added.length === 0) return { bytes: parsed.bytes, isStable: true };
+  return tryFields(schema, parsed, added.filter(isEncodable), maxRounds);
+}
+
+/** Parses the input with some fields added, and tries again without those that are no defaults. */
+function tryFields(
+  schema: AnySchema,
+  parsed: ParsedInput,
+  fields: readonly AddedField[],
+  roundsLeft: number,
+): Eventual<PinnedForm> {
+  const { bytes, output } = parsed;
+  const unpinned = { bytes, isStable: false };
+  if (roundsLeft === 0) return unpinned;
+  const read = new Set<AddedField>();
+  const input = withFields(bytes, fields, read);
+  return andThen(parseValue(schema, input), (result): Eventual<PinnedForm> => {
+    const isValid = result.issues === undefined;
+    const isSame = isValid && isDeepStrictEqual(result.value, output);
+    const refused = refusedPaths(result);
     const kept = fields.filter((field) => {
       const path = [...field.parent, field.key];
       if (!read.has(field) || refused.has(pathName(path))) return false;
-      return isSame || result.issues !== undefined ||
-        isDeepStrictEqual(valueAt(result.value, path), field.value);
+      return isSame || !isValid || isDeepStrictEqual(valueAt(result.value, path), field.value);
     });
-    if (kept.length < fields.length) {
-      fields = kept;
-      continue;
-    }
+    if (kept.length < fields.length) return tryFields(schema, parsed, kept, roundsLeft - 1);
     if (isSame) return { bytes: encode(input), isStable: true };
     // They are converted keys, which have been converted again.
-    if (result.issues === undefined && addedFields(output, result.value).length > 0) break;
+    if (isValid && addedFields(output, result.value).length > 0) return unpinned;
     // Another field varies. The defaults are right as long as they are all that has changed.
-    const isSafe = result.issues === undefined && fields.every(({ parent }) => !inArray(parent));
-    if (isSafe) return { bytes: encode(input), isStable: false };
-    if (fields.length === 0) break;
-    fields = fields.filter(({ parent }) => result.issues === undefined && !inArray(parent));
-  }
-  return { bytes, isStable: false };
+    const safe = fields.filter(({ parent }) => isValid && !inArray(parent));
+    if (isValid && safe.length === fields.length) return { bytes: encode(input), isStable: false };
+    return fields.length === 0 ? unpinned : tryFields(schema, parsed, safe, roundsLeft - 1);
+  });
+}
+
+/** Returns the names of the paths that have an issue, or lead to one. */
+function refusedPaths({ issues = [] }: SchemaResult<unknown>): Set<string> {
+  return new Set(
+    issues.flatMap(({ path = [] }) =>
+      path.map((_, i) => pathName(path.slice(0, i + 1).map(segmentKey)))
+    ),
+  );
 }
 
 /** A copy of a stored form with more fields, which record in `read` that they were accessed. */
-function withFields(bytes: Uint8Array, fields: AddedField[], read: Set<AddedField>): unknown {
+function withFields(
+  bytes: Uint8Array,
+  fields: readonly AddedField[],
+  read: Set<AddedField>,
+): unknown {
   const input = decode(bytes);
   for (const field of fields) {
     let value = decode(encode(field.value));
