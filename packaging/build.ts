@@ -8,7 +8,8 @@
 import { basename, join } from "node:path";
 import { writeDeclarations } from "./declarations.ts";
 import { thirdPartyLicenses } from "./licenses.ts";
-import { nodeStub } from "./node_stubs.ts";
+import { nodeEntry } from "./node_entries.ts";
+import { denoPlatform, withPlatformImport } from "./platform_imports.ts";
 import { deno, entryPoints, readJson, root, write } from "./workspace.ts";
 
 /** The fields of package.json that the build reads. */
@@ -33,10 +34,11 @@ async function buildRuntime(): Promise<void> {
   const external = shared.map((it) => `--external=${it}`);
   await deno("bundle", "--code-splitting", ...external, "--outdir", out, ...entries);
   await dropCreateRequire(out);
+  await addPlatform(out, entries);
   await buildLauncher(join(out, "bin"));
   await writeDeclarations(entries, out, "", shared);
   for (const entry of entries.filter((it) => it !== "service.ts")) {
-    await write(join(out, "node", withExtension(entry, ".js")), await nodeStub(entry));
+    await write(join(out, "node", withExtension(entry, ".js")), await nodeEntry(entry));
   }
   await includeClient(join(out, "client"));
   await write(join(out, "THIRD_PARTY_LICENSES.txt"), await thirdPartyLicenses("mod.ts", shared));
@@ -55,6 +57,22 @@ async function dropCreateRequire(out: string): Promise<void> {
     const lazy = "var __require = (name) => process.getBuiltinModule(name);";
     if (shim.test(text)) await write(join(out, name), text.replace(shim, lazy));
   }
+}
+
+/** Writes both versions of `#platform`, and makes the bundles import it. */
+async function addPlatform(out: string, entries: readonly string[]): Promise<void> {
+  // These load the platform's additions to the language before any chunk runs.
+  const needPlatform = entries.filter((it) => it !== "service.ts")
+    .map((it) => withExtension(it, ".js"));
+  for (const { name } of await Array.fromAsync(Deno.readDir(out))) {
+    const text = withPlatformImport(await Deno.readTextFile(join(out, name)));
+    await write(
+      join(out, name),
+      needPlatform.includes(name) ? `import "#platform";\n${text}` : text,
+    );
+  }
+  await write(join(out, "platform.js"), denoPlatform);
+  await write(join(out, "node/platform.js"), await bundle("packaging/node_js/mod.ts"));
 }
 
 /** Writes the launcher as CommonJS, which Node starts a third faster than an ES module. */

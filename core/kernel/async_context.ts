@@ -17,25 +17,32 @@ interface ContextAccess {
   setAsyncContext?(context: AsyncContext): void;
 }
 
-type Snapshot = <T>(work: () => T) => T;
+/** A context on Node.js: an `AsyncResource`, which takes a hundredth of a snapshot's time. */
+interface Scope {
+  runInAsyncScope<T>(work: () => T): T;
+}
 
 // Browsers load this file with shared definitions, so it may not require Deno or a `node:` module.
 const deno: object = globalThis.Deno ?? {};
 const { getAsyncContext, setAsyncContext }: ContextAccess =
   Reflect.get(deno, Reflect.get(deno, "internal"))?.core ?? {};
+const hooks = getAsyncContext
+  ? undefined
+  : globalThis.process?.getBuiltinModule?.("node:async_hooks");
 const emptyContext: AsyncContext = setAsyncContext ? undefined : currentContext();
 let chooseCleanContext: (() => AsyncContext) | undefined;
 
 /** Captures the context of the running code. */
 export function currentContext(): AsyncContext {
   if (getAsyncContext) return getAsyncContext();
-  const hooks = globalThis.process?.getBuiltinModule?.("node:async_hooks");
-  return hooks?.AsyncLocalStorage.snapshot() as unknown as AsyncContext;
+  return (hooks && new hooks.AsyncResource("mycnet")) as unknown as AsyncContext;
 }
 
 /** Runs `work` and its continuations in a captured context. */
 export function inContext<T>(context: AsyncContext, work: () => T): T {
-  if (!setAsyncContext) return context ? (context as unknown as Snapshot)(work) : work();
+  if (!setAsyncContext) {
+    return context ? (context as unknown as Scope).runInAsyncScope(work) : work();
+  }
   const outer = getAsyncContext!();
   setAsyncContext(context);
   try {

@@ -36,6 +36,8 @@ export const errorCodes = {
   scope_ended: "The plugin has stopped; do not use its scope afterwards.",
   /** This version of Deno is not supported. */
   deno_too_old: "Upgrade Deno, or use the npm package, which includes Deno.",
+  /** A feature does not run on Node.js. */
+  needs_deno: "Use the feature on a node that runs on Deno, as with `npx mycnet node`.",
   // Transports and links
   /** The node cannot listen on an address. */
   address_in_use:

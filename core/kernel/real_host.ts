@@ -283,6 +283,10 @@ export const untrappedNow: () => number = performance.now.bind(performance);
 
 /** Loads a module by an absolute specifier: `file:`, `npm:` or `jsr:`. */
 export function importModule(specifier: string): Promise<unknown> {
+  if (!("Deno" in globalThis) && specifier.startsWith("npm:")) {
+    // Node.js knows only the installed version, by its bare name.
+    return importModule(specifier.replace(/^npm:\/?(@?[^@]+)(?:@[^/]*)?/, "$1"));
+  }
   if (/^(npm|jsr):/.test(specifier) && import.meta.url.includes("/node_modules/")) {
     // An npm package resolves imports as Node does, without these schemes. A data URL has them.
     const source = `export * as module from ${JSON.stringify(specifier)}`;

@@ -18,6 +18,8 @@ export function withMembers<T extends object>(
     const member: unknown = Reflect.get(value, key);
     if (member === undefined) return Reflect.get(defaults, key);
     if (typeof member !== "function" || key === "constructor") return member;
+    // On Node.js 24, `using` refuses a bound function.
+    if (key === Symbol.dispose || key === Symbol.asyncDispose) return () => member.call(value);
     if (!bound.has(member)) bound.set(member, member.bind(value));
     return bound.get(member);
   };

@@ -33,10 +33,12 @@ function defineBindingGetters<T extends object>(
   for (const name of names.length > 0 ? names : Reflect.ownKeys(prototype)) {
     const method = Object.getOwnPropertyDescriptor(prototype, name)?.value;
     if (name === "constructor" || typeof method !== "function") continue;
+    // On Node.js 24, `using` refuses a bound function.
+    const isDisposer = name === Symbol.dispose || name === Symbol.asyncDispose;
     Object.defineProperty(prototype, name, {
       configurable: true,
       get(this: T) {
-        const value = method.bind(this);
+        const value = isDisposer ? () => method.call(this) : method.bind(this);
         // This fails silently if a program has frozen the object.
         if (keep) Reflect.defineProperty(this, name, { value, writable: true, configurable: true });
         return value;

@@ -10,6 +10,7 @@ import {
   createHost,
   errorFields,
   type Host,
+  isDeno,
   Kernel,
   type LogSink,
   MycnetError,
@@ -67,7 +68,7 @@ export async function createNodeWith(
   catalog: PluginCatalog,
   options: NodeOptions = {},
 ): Promise<Node> {
-  checkDenoVersion();
+  if (isDeno) checkDenoVersion();
   const inOptions = declaredIn(options);
   const recorder: Recorder = new Recorder(
     options.host ?? processHost(options.log),

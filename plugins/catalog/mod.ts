@@ -1,5 +1,5 @@
 /** Joins the built-in plugins to core, which imports none of them. Start reading at table.ts. */
-import { type BuiltIns, type Plugin, seedTlsRandom } from "../../core/mod.ts";
+import { type BuiltIns, type Plugin, requireDeno, seedTlsRandom } from "../../core/mod.ts";
 import type { PluginCatalog } from "../../core/node/catalog.ts";
 import { nodeTypeOf, settingsPlugin } from "../cluster/settings/plugin.ts";
 import { withReadiness } from "../communication/services/when_ready.ts";
@@ -11,6 +11,9 @@ import { Resolver } from "./resolver.ts";
 import { standalone } from "./standalone.ts";
 import { table } from "./table.ts";
 import type { PluginTable } from "./built_in.ts";
+
+const joinAsWorker = "On Node.js, join a cluster as a worker: run `npx mycnet invite --type " +
+  "rhizomorph` beside a full node, and `npx mycnet join <token>` here.";
 
 /** As a lazy module, it runs once, and before a simulation starts. */
 const warmUp = lazyModule(seedTlsRandom);
@@ -43,6 +46,7 @@ function catalogOf(resolver: Resolver, named: readonly string[]): PluginCatalog 
     settings: settingsPlugin,
     async resolve(config, options) {
       const type = await nodeTypeOf(config.node, options.baseDir);
+      if (type === "sclerotia") requireDeno("A full or standalone node", joinAsWorker);
       const plugins = { ...declared, ...config.plugins };
       return await resolver.resolve({ ...config, plugins }, type, options);
     },

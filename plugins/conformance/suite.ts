@@ -24,7 +24,7 @@ export interface ConformanceOptions<F extends ConformanceFixture = ConformanceFi
   readonly config?: object;
   /** Runs before each test, with that folder, for example to start a server. */
   readonly setup?: (folder: string) => F | Promise<F>;
-  /** Declares a test. Default: `Deno.test`. */
+  /** Declares a test. Default: `Deno.test`, or `test` of `node:test` on Node.js. */
   readonly test?: (name: string, run: () => Promise<void>) => void;
   /** The time after which a test fails, in milliseconds. Default 60,000. */
   readonly timeoutMs?: number;
@@ -88,13 +88,13 @@ async function errorsOf(
     fail("reason" in event ? event.reason : event.error);
   };
   const events = ["error", "unhandledrejection"] as const;
-  for (const type of events) addEventListener(type, onUncaught);
+  for (const type of events) globalThis.addEventListener(type, onUncaught);
   const timer = sandbox.host.after(timeoutMs, () => {
     fail(new Error(`timed out after ${timeoutMs} ms, waiting until ${sandbox.waitingFor}`));
   });
   await Promise.race([check().catch(fail), failed.promise]);
   timer[Symbol.dispose]();
   await sandbox.stop().catch(fail);
-  for (const type of events) removeEventListener(type, onUncaught);
+  for (const type of events) globalThis.removeEventListener(type, onUncaught);
   return errors;
 }

@@ -8,6 +8,7 @@
  */
 import { Buffer } from "node:buffer";
 import { pageBytes } from "@mycnet/protocols/pages";
+import { isDeno } from "../../core/mod.ts";
 
 const calls = {
   syscall: { parameters: ["i64", "i64"], result: "i32" },
@@ -55,6 +56,7 @@ export class WrittenPages implements Disposable {
 
   /** Watches page-aligned bytes of this process. @throws saying what is missing for that. */
   static of(memory: Uint8Array): WrittenPages {
+    if (!isDeno) throw new Error("Deno");
     if (Deno.build.os !== "linux") throw new Error("Linux 6.7 or later");
     if (Deno.permissions.querySync({ name: "ffi" }).state !== "granted") {
       throw new Error("the --allow-ffi permission");

@@ -19,6 +19,7 @@ import {
   parseHostPort,
   type Plugin,
   requiredDuration,
+  requireDeno,
   settings,
   type Transport,
   transport,
@@ -70,6 +71,7 @@ const quicTransport: Plugin<Transport> = definePlugin({
   }),
   permissions: () => ({ net: true }),
   async setup({ id, config, needs: { settings, identity }, host, own }): Promise<Transport> {
+    requireDeno("QUIC");
     if (typeof Deno.QuicEndpoint !== "function") {
       throw new MycnetError(
         "config_invalid",

@@ -154,6 +154,12 @@ install_old_deno() {
   conda_install deno deno=2.8.0 && ln -sf "$tools/conda/deno/bin/deno" "$tools/bin/deno-old"
 }
 
+# The oldest Node.js that runs a worker. It stays off the PATH, whose Node may be older.
+install_worker_node() {
+  [ -x "$tools/bin/node-24" ] && return 0
+  conda_install node-24 nodejs=24 && ln -sf "$tools/conda/node-24/bin/node" "$tools/bin/node-24"
+}
+
 # Docker, containerd and what a kubelet calls. They stay off the PATH: only a sandbox runs them.
 unpack_container_engine() {
   local into="$tools/containers" package program
@@ -205,7 +211,8 @@ install_kubelet() {
 
 steps=(install_packages "unpack prometheus prometheus promtool" "unpack etcd-server etcd"
   "unpack nginx nginx" unpack_etcd_35 install_consul install_postgres "conda_program actionlint"
-  install_old_deno "conda_program docker-compose" install_seaweedfs install_conda_etcd)
+  install_old_deno "conda_program docker-compose" install_seaweedfs install_conda_etcd
+  install_worker_node)
 if [ "${2:-}" = --extended ]; then
   steps+=("unpack_with_libraries haproxy" "unpack_with_libraries pgbouncer" install_kubernetes
     unpack_container_engine bootstrap_debian install_image_node install_kubelet)

@@ -38,6 +38,7 @@ const layers: readonly Layer[] = [
   { name: "the catalog", holds: /^plugins\/catalog\//, packages: ["*"] },
   { name: "simulator", holds: /^simulator\//, packages: ["*"] },
   { name: "conformance", holds: /^plugins\/conformance\//, packages: ["*"] },
+  { name: "the Node.js platform", holds: /^packaging\/node_js\//, packages: ["*"] },
   { name: "cli", holds: /^cli\/(?!new\/templates\/)/, packages: ["*"] },
   { name: "entry points", holds: /^(?:bin\/|packaging\/)?[^/]+\.tsx?$/, packages: ["*"] },
   { name: "templates", holds: /^cli\/new\/templates\//, packages: ["*"] },

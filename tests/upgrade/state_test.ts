@@ -39,7 +39,7 @@ Deno.test("the state folder of each release opens with all its contents", (t) =>
 const ignoredTables: Record<string, string> = {};
 
 /** Files of this release that the previous one never reads. */
-const ignoredFiles: string[] = [];
+const ignoredFiles: string[] = ["state/nodes/a/lock.shared"];
 
 function withoutIgnored(layout: Record<string, unknown>): Record<string, unknown> {
   for (const path of ignoredFiles) delete layout[path];

@@ -4,11 +4,12 @@
  * Two processes with one id and one folder would keep displacing each other in the cluster, and
  * overwrite each other's files. The first process therefore locks a file in the node's folder, and
  * the second does not start. The lock is an flock, so it ends with its process and needs no
- * cleanup. The file remains, and names the last holder. Copies of a folder have separate locks; the
+ * cleanup. Node.js has no flock and locks through SQLite, so Deno takes that lock too. The file remains, and names the last holder. Copies of a folder have separate locks; the
  * peers plugin detects those duplicates (plugins/cluster/peers/table.ts).
  */
 import { dirname } from "node:path";
-import { type Host, MycnetError, textOf } from "../../../core/mod.ts";
+import { type Host, isDeno, MycnetError, textOf } from "../../../core/mod.ts";
+import { tryLockWithSqlite } from "../../shared/storage/sqlite_lock.ts";
 import { privateMode } from "../../shared/storage/state_files.ts";
 
 /**
@@ -17,13 +18,13 @@ import { privateMode } from "../../shared/storage/state_files.ts";
  * @throws {MycnetError} `node_running` if another process holds the lock.
  */
 export async function lockNode(path: string, id: string, host: Host): Promise<Disposable> {
-  let file: Deno.FsFile | undefined;
+  using held = new DisposableStack();
+  let file: Deno.FsFile;
   let locked: boolean;
   try {
-    file = await openLock(path);
+    file = held.use(await openLock(path));
     locked = await file.tryLock(true);
   } catch (error) {
-    file?.close();
     // Without a folder there is nothing that two processes could share.
     if (!(error instanceof Deno.errors.NotFound)) {
       host.log.warn(
@@ -33,12 +34,17 @@ export async function lockNode(path: string, id: string, host: Host): Promise<Di
     }
     return { [Symbol.dispose]: () => {} };
   }
+  if (locked && isDeno) {
+    // On a read-only or full disk, the flock alone must do.
+    const shared = await tryLockWithSqlite(path).catch(() => null);
+    held.use(shared);
+    locked = shared !== undefined;
+  }
   if (locked) {
     await sign(file);
-    return file;
+    return held.move();
   }
   const holder = await readHolder(file);
-  file.close();
   throw new MycnetError(
     "node_running",
     `node "${id}" is already running: ${holder} holds the lock ${path}`,

@@ -37,6 +37,7 @@ import {
   policy,
   reloadGuards,
   replication,
+  requireDeno,
   settings,
   type VirtualMachines,
   virtualMachines,
@@ -76,6 +77,7 @@ const plugin: Plugin<VirtualMachines> = definePlugin({
   permissions: () => ({ net: true, read: true, write: true, run: true, ffi: true }),
   async setup(scope) {
     const { needs: { settings, replication, messenger }, host, signal, own, contribute } = scope;
+    requireDeno("A virtual machine");
     if (Deno.build.os !== "linux" || Deno.build.arch !== "x86_64") {
       throw new MycnetError("config_invalid", "virtual machines need Linux on x86-64");
     }

@@ -19,6 +19,7 @@
 import { timingSafeEqual } from "node:crypto";
 import { isIP } from "node:net";
 import {
+  codeOf,
   errorFields,
   formatHostPort,
   type HealthReport,
@@ -148,6 +149,7 @@ export class AdminServer implements AsyncDisposable {
     try {
       this.#server = inCleanContext(() => this.#listen());
     } catch (error) {
+      if (codeOf(error) === "needs_deno") throw error;
       const inUse = error instanceof Deno.errors.AddrInUse;
       throw new MycnetError(
         inUse ? "address_in_use" : "address_invalid",

@@ -20,6 +20,7 @@ import {
   holderOf,
   type Host,
   type HostPort,
+  isDeno,
   MycnetError,
   parseHostPort,
   textOf,
@@ -277,7 +278,7 @@ let isPreparedForExhaustion = false;
  * file descriptor is left by then. A compiled executable needs neither.
  */
 export function prepareForExhaustion(): void {
-  if (isPreparedForExhaustion || Deno.build.standalone) return;
+  if (isPreparedForExhaustion || !isDeno || Deno.build.standalone) return;
   isPreparedForExhaustion = true;
   // Reading an error's stack parses its module again if the cached source map cannot be opened, and
   // a thread's first parse opens /proc/self/maps.

@@ -12,7 +12,9 @@ function lazy<Module>(name: string): () => Module {
 
 export const nodeCrypto: () => typeof import("node:crypto") = lazy("node:crypto");
 export const nodeDns: () => typeof import("node:dns/promises") = lazy("node:dns/promises");
+export const nodeFs: () => typeof import("node:fs/promises") = lazy("node:fs/promises");
 export const nodeNet: () => typeof import("node:net") = lazy("node:net");
+export const nodeSqlite: () => typeof import("node:sqlite") = lazy("node:sqlite");
 export const nodeStream: () => { Duplex: typeof import("node:stream").Duplex } = lazy(
   "node:stream",
 );

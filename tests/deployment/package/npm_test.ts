@@ -187,15 +187,19 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
     assert.ok((await storedRows(database)).length > 0);
   });
 
-  await t.step("under Node, definitions work and createNode() fails with one line", async () => {
-    const program = `import { createNode, defineService } from "@mycnet/runtime";
-      import { z } from "zod";
+  await t.step(
+    "on an old Node, definitions work and createNode() fails with one line",
+    async () => {
+      const program = `import { z } from "zod";
+      Object.defineProperty(process.versions, "node", { value: "22.0.0" }); // Whichever runs this.
+      const { createNode, defineService } = await import("@mycnet/runtime");
       const methods = { get: { input: z.null(), output: z.null() } };
       console.log(defineService("s", { version: 1, methods }).name);
       try { await createNode(); } catch (error) { console.log(error.stack); }`;
-    const out = await shell.run(["node", "--input-type=module", "--eval", program], plain);
-    assert.match(out, /^s\nError: mycnet nodes run on Deno, not on Node\.[^\n]*$/);
-  });
+      const out = await shell.run(["node", "--input-type=module", "--eval", program], plain);
+      assert.match(out, /^s\nError: mycnet needs Deno, or Node\.js 24 or later, [^\n]*$/);
+    },
+  );
 
   await t.step("service definitions bundle for a browser", async () => {
     const page = 'export * from "@mycnet/runtime/service";';

@@ -105,6 +105,7 @@ function wrapRandom(owner: "Math" | "crypto", key: string): void {
 }
 
 function wrapTemporal(): void {
+  if (!("Temporal" in globalThis)) return; // Node.js 24 lacks it.
   const clock: typeof Temporal.Now = Reflect.get(Temporal, "Now");
   for (const [key, view] of Object.entries(temporalViews)) {
     wrap(clock, key, (globals, _original, [zone = clock.timeZoneId()]) => {
