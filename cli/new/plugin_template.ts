@@ -6,7 +6,7 @@ import memoryExchange from "./templates/memory_exchange.ts" with { type: "text" 
 import sporeExchange from "./templates/spore_exchange.ts" with { type: "text" };
 import transport from "./templates/transport.ts" with { type: "text" };
 import { linkKeys, zodVersion } from "./link.ts";
-import { denoVersion, type Dependency, json } from "./template.ts";
+import { denoVersion, type Dependency, installedDeno, json } from "./template.ts";
 
 /** The template of one kind of plugin. */
 export interface PluginTemplate {
@@ -126,8 +126,8 @@ export function pluginFiles(
       exports: "./dist/plugin.js",
       files: ["dist"],
       scripts: {
-        test,
-        prepare: "deno bundle --packages external --output dist/plugin.js plugin.ts",
+        test: `${installedDeno} test -P`,
+        prepare: `${installedDeno} bundle --packages external --output dist/plugin.js plugin.ts`,
       },
       dependencies: source.includes('from "ws"') ? { ws: `^${wsVersion}` } : {},
       peerDependencies: { "@mycnet/runtime": "*", "zod": `^${zodVersion}` },

@@ -12,6 +12,9 @@ export type Dependency =
 /** The version of Deno that the npm package brings. */
 export const denoVersion = "2.9.6";
 
+/** Deno in an npm script. For a bare `deno`, `deno task` would run npm's executable as JavaScript. */
+export const installedDeno = "npx deno";
+
 /** Where npm keeps Deno's executable, which a compiled program or an image does not need again. */
 const denoFolders = ["node_modules/.bin", "node_modules/deno", "node_modules/@deno"];
 
@@ -33,15 +36,15 @@ export function projectFiles(name: string, dependency: Dependency): Record<strin
     test: { permissions: { all: true } },
     mycnet: { plugins: { "public-gateway": gateway } },
   };
-  const tasks = (mycnet: string, compileFlags: string) => ({
+  const tasks = (mycnet: string, deno: string, compileFlags: string) => ({
     dev: `${mycnet} init --if-missing && ${mycnet} node --watch --env-file-if-exists=.env app.ts`,
     cluster: `${mycnet} dev --watch --env-file-if-exists=.env app.ts`,
-    test: "deno test -P",
-    compile: `deno compile --allow-all ${compileFlags} --output dist/${name} main.ts`,
+    test: `${deno} test -P`,
+    compile: `${deno} compile --allow-all ${compileFlags} --output dist/${name} main.ts`,
   });
   if ("link" in dependency) {
     const mycnet = "deno run --allow-all @mycnet/runtime";
-    const all = { mycnet, ...tasks(mycnet, "--exclude-unused-npm") };
+    const all = { mycnet, ...tasks(mycnet, "deno", "--exclude-unused-npm") };
     return {
       ...common,
       "deno.json": json({ ...linkKeys(dependency.link), tasks: all, ...config }),
@@ -54,7 +57,7 @@ export function projectFiles(name: string, dependency: Dependency): Record<strin
       name,
       private: true,
       type: "module",
-      scripts: tasks("mycnet", denoFolders.map((it) => `--exclude ${it}`).join(" ")),
+      scripts: tasks("mycnet", installedDeno, denoFolders.map((it) => `--exclude ${it}`).join(" ")),
       dependencies: { "@mycnet/runtime": dependency.npm, "zod": `^${zodVersion}` },
       devDependencies: { "@types/node": "^24" },
     }),

@@ -123,6 +123,7 @@ export const extendedTests: readonly string[] = [
   "tests/integration/cli/demo_interrupt_test.ts",
   // commands_test.ts, which runs each command of the packed package, and bundle_test.ts
   "tests/deployment/package/tutorial_test.ts",
+  "tests/deployment/package/readme_test.ts",
   "tests/deployment/package/jsr_test.ts",
   "tests/integration/cli/getting_started_test.ts",
   "tests/integration/cli/dev_test.ts",
