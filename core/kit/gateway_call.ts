@@ -59,7 +59,7 @@ export function clientOf(
     const isText = Array.isArray(textClaims) && textClaims.includes(name);
     const value = isText ? text : decodeClaim(text);
     typedClaims[name] = value;
-    if (typeof value === "string" || typeof value === "number") claims[name] = text;
+    if (typeof value === "string") claims[name] = text;
     else if (value !== null) otherNames.push(name);
   }
   const client = { name: metadata.client, claims, typedClaims };
@@ -82,15 +82,12 @@ function decodeClaim(text: string): unknown {
 }
 
 /**
- * As text, `false` is truthy and a list includes parts of its items. If the claim were absent
+ * As text, `false` and 0 are truthy, and a list includes parts of its items. If the claim were absent
  * instead, a rule such as `claims.banned !== "true"` would allow everyone.
  */
 function refuseAsText(claims: object, name: string, value: unknown): void {
-  const type = Array.isArray(value)
-    ? "a list"
-    : value === Object(value)
-    ? "an object"
-    : "a boolean";
+  const kind = typeof value === "object" ? "an object" : `a ${typeof value}`;
+  const type = Array.isArray(value) ? "a list" : kind;
   const message = `the claim "${name}" is ${type}, and no text: read it from client.typedClaims`;
   Object.defineProperty(claims, name, {
     enumerable: true,

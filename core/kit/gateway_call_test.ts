@@ -19,10 +19,10 @@ Deno.test("claims keep their types, also strings that look like JSON", () => {
   assert.deepEqual({ ...received(claims).typedClaims }, claims);
 });
 
-Deno.test("only strings and numbers can be read as text, and null is absent", () => {
-  const texts = { role: "agent", verified: "true", level: 9, email: null };
+Deno.test("only strings can be read as text, and null is absent", () => {
+  const texts = { role: "agent", verified: "true", level: "9", email: null };
   assert.deepEqual({ ...received(texts).claims }, { role: "agent", verified: "true", level: "9" });
-  for (const banned of [true, false, ["a"], { a: 1 }]) {
+  for (const banned of [0, 1, true, false, ["a"], { a: 1 }]) {
     const { claims } = received({ banned });
     assert.throws(() => claims.banned, /"banned" is .* client.typedClaims/);
     assert.throws(() => ({ ...claims }), TypeError);
@@ -43,9 +43,9 @@ Deno.test("a claim with toJSON arrives as its JSON value", () => {
 });
 
 Deno.test("a client with a boolean claim can be written as JSON, as for an audit log", () => {
-  assert.deepEqual(JSON.parse(JSON.stringify(received({ admin: false, level: 9 }))), {
+  assert.deepEqual(JSON.parse(JSON.stringify(received({ admin: false, level: "9" }))), {
     name: "ada",
     claims: { level: "9" },
-    typedClaims: { admin: false, level: 9 },
+    typedClaims: { admin: false, level: "9" },
   });
 });

@@ -84,7 +84,7 @@ for (const size of [1, 2]) {
     const { node, url } = it;
     await node.host(account, accountHandlers, {
       authorize: async ({ client, key }) =>
-        client.name === key || client.claims.level === "9" ||
+        client.name === key || client.typedClaims.level === 9 ||
         await node.session(account, key).friend() === client.name,
     }).whenReady({ timeout: patienceMs });
     node.serve(bank, {
