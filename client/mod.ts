@@ -253,7 +253,9 @@ function openStream(
 ): AsyncIterator<unknown> {
   const all = merged(options, own);
   const call = new Call(gateways, method, all, key);
-  return new ResumingStream(call, () => call.make(input, undefined, own), all);
+  // A server accepts a topic's or a job's stream before it follows either. A session's owner does not.
+  const startsWithItem = key === undefined;
+  return new ResumingStream(call, () => call.make(input, undefined, own), all, startsWithItem);
 }
 
 function merged(options: ClientOptions, own: CallOptions): ClientOptions & CallOptions {

@@ -23,6 +23,7 @@ export async function reportGap({ onGap }: CallOptions): Promise<void> {
 export class ResumingStream implements AsyncIterableIterator<unknown> {
   readonly #options: CallOptions;
   readonly #items: AsyncGenerator<unknown, void>;
+  readonly #startsWithItem: boolean;
   #call: Call;
   /** The sequence number after which a subscription resumes. */
   #after: number | undefined;
@@ -36,8 +37,17 @@ export class ResumingStream implements AsyncIterableIterator<unknown> {
   /** The pauses since the first of a row of 401s. A clock would count a device's sleep too. */
   #refusedMs = 0;
 
-  /** @param open returns the answer to `call`. */
-  constructor(call: Call, open: () => Promise<unknown>, options: CallOptions) {
+  /**
+   * @param open returns the answer to `call`.
+   * @param startsWithItem true if each connection is live only from its first item on.
+   */
+  constructor(
+    call: Call,
+    open: () => Promise<unknown>,
+    options: CallOptions,
+    startsWithItem = false,
+  ) {
+    this.#startsWithItem = startsWithItem;
     call.isStream = true;
     this.#call = call;
     this.#options = options;
@@ -106,10 +116,13 @@ export class ResumingStream implements AsyncIterableIterator<unknown> {
 
   async *#read({ events }: StreamAnswer): AsyncGenerator<unknown, void> {
     this.#openedAtMs = performance.now();
-    this.#options.onStatus?.("live");
+    let isLive = !this.#startsWithItem;
+    if (isLive) this.#options.onStatus?.("live");
     for await (const [name, value] of events) {
       if (name === "resumable" || name === "position") this.#isResumable = true;
       if (name !== "position" && name !== "item") continue;
+      if (!isLive) this.#options.onStatus?.("live");
+      isLive = true;
       this.#awaitsFirstItem = false;
       this.#refusedMs = 0;
       if (name === "position") {

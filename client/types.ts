@@ -28,7 +28,7 @@ export interface CallOptions {
    * starts again, and so may repeat items. Default true.
    */
   readonly resume?: boolean;
-  /** Called when a stream opens, and with the cause before each attempt to reopen it. */
+  /** Called when a stream is live, and with the cause before each attempt to reopen it. */
   readonly onStatus?: (status: StreamStatus, error?: Error) => void;
   /**
    * Called when a subscription has missed events. The next event waits for its result. Without it,

@@ -15,7 +15,10 @@ export interface GatewayClient {
    * get them with the client, and middleware sees each as the text `metadata["client.<name>"]`.
    */
   readonly claims?: Readonly<Record<string, unknown>> | undefined;
-  /** When the client's streams and uploads are closed, in ms since the epoch. Default: never. */
+  /**
+   * When its credentials expire, in ms since the epoch. Its requests are then refused and its streams
+   * closed, but an upload or download that has begun goes on. Default: never.
+   */
   readonly expiresAt?: number | undefined;
   /** False keeps the function from running again for an open stream, as a single-use ticket needs. */
   readonly recheck?: boolean | undefined;
@@ -35,8 +38,8 @@ export interface AuthenticatedClient {
   /** Such as `jwt:<sub>`, `token:<name>` or `anonymous:<address>`. */
   readonly name: string;
   /**
-   * The listed claims of its JWT, or those that a custom authenticator has returned, as text. Reading
-   * a boolean, a list or an object here throws a `TypeError`.
+   * The listed claims of its JWT, or those that a custom authenticator has returned. Reading one
+   * that is no string throws a `TypeError`.
    */
   readonly claims: Readonly<Record<string, string | undefined>>;
   /** The same claims, as the JSON values that they are. */

@@ -92,6 +92,68 @@ Deno.test("a request for a file is checked like any call", async () => {
   assert.equal(it.stored.size, 0);
 });
 
+Deno.test("an upload is refused if a header changes what its body means", async () => {
+  await using it = await openArchive();
+  const cases = [
+    ["content-range", "bytes 6-10/11", 400],
+    ["content-encoding", "gzip", 415],
+    ["content-encoding", "identity, br", 415],
+    ["if-none-match", "*", 400],
+    ["if-match", '"v1"', 400],
+    ["if-unmodified-since", "Sat, 29 Oct 1994 19:43:31 GMT", 400],
+    ["content-type", "multipart/byteranges; boundary=x", 415],
+  ];
+  const requests = [
+    { method: "PUT", type: "text/plain", body: "world" },
+    { method: "POST", type: "text/plain", body: "world" },
+    { method: "POST", type: "application/x-ndjson", body: '{"name":"a"}\n{"$bytes":"aGk="}' },
+  ];
+  for (const [name, value, status] of cases) {
+    for (const { method, type, body } of requests) {
+      const headers = { ...signedIn, "content-type": type, [name]: value };
+      const response = await fetch(`${it.url}/store?name=a`, { method, headers, body });
+      const { detail, mayHaveRun } = await response.json();
+      assert.deepEqual([response.status, mayHaveRun], [status, false], name);
+      assert.ok(detail.startsWith(name), detail);
+      const accepted = name === "content-encoding" ? "identity" : null;
+      assert.equal(response.headers.get("accept-encoding"), accepted);
+    }
+  }
+  assert.equal(it.stored.size, 0);
+  const headers = { ...signedIn, "content-encoding": "Identity", "content-language": "en" };
+  const plain = await fetch(`${it.url}/store?name=a`, { method: "PUT", headers, body: "text" });
+  assert.equal(await plain.json(), 4);
+});
+
+Deno.test("an upload with a transfer coding besides chunked is refused", async () => {
+  await using it = await openArchive();
+  const { hostname, port, host } = new URL(it.url);
+  using connection = await Deno.connect({ hostname, port: Number(port) });
+  await connection.write(new TextEncoder().encode(
+    `PUT /services/archive/store?name=a HTTP/1.1\r\nhost: ${host}\r\nconnection: close\r\n` +
+      `authorization: ${signedIn.authorization}\r\ntransfer-encoding: gzip, chunked\r\n\r\n` +
+      "4\r\ntext\r\n0\r\n\r\n",
+  ));
+  assert.match(await new Response(connection.readable).text(), /^HTTP\/1.1 (400|501)/);
+  assert.equal(it.stored.size, 0);
+});
+
+Deno.test("a foreign page's image is anonymous, whatever cookie it has", async () => {
+  for (const credentials of [false, true]) {
+    await using it = await openArchive({ origins: ["https://shop.example"], credentials });
+    it.stored.set("a", new Blob(["text"]));
+    let authenticated = 0;
+    it.gateway.use(() => (authenticated++, { name: "ann" }));
+    const headers = { "sec-fetch-site": "same-site", "cookie": "user=ann" };
+    assert.equal(await (await fetch(`${it.url}/read?name=a`, { headers })).text(), "text");
+    for (const [method, path] of [["GET", "faulty?input=short"], ["POST", "read"]]) {
+      const refused = await problemOf(fetch(`${it.url}/${path}`, { method, headers }));
+      assert.match(refused, /^403 .* must have an Origin header/);
+    }
+    assert.equal(authenticated, 0);
+  }
+});
+
 Deno.test("a download that fails, or has another length, never looks complete", async () => {
   await using it = await openArchive();
   const { faulty } = client<typeof archive>(it.url, { token, attempts: 1 });

@@ -1,8 +1,8 @@
 // What a page's streams and calls outlast, and how they report missed events.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { client, sessions } from "../../../client/mod.ts";
-import { defineService, defineSession } from "../../../mod.ts";
+import { client, sessions, topic } from "../../../client/mod.ts";
+import { defineService, defineSession, defineTopic } from "../../../mod.ts";
 import { publicGateway } from "../../../plugin.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
@@ -167,6 +167,58 @@ scenario(
     network.goOnline();
     await sim.run(10_000);
     assert.deepEqual([gaps.length, told.items.at(-1), told.error], [2, 600, undefined]);
+  },
+);
+
+scenario("an EventSource that has got no event yet is told of a gap too", once, async (sim) => {
+  const { node, network } = await start(sim);
+  const open = async (key, query, headers = {}) => {
+    const response = await network.fetch(`${base}/task/subscribe?key=${key}${query}`, { headers });
+    if (!response.ok) return (await response.json()).reason;
+    await response.body.cancel();
+    return "open";
+  };
+  await node.session(task, "few").print(3);
+  for (let call = 0; call < 30; call++) await node.session(task, "many").print(10);
+  const resumed = { "last-event-id": "0" };
+  for (const query of ["", "&after=0"]) {
+    assert.equal(await open("none", query, resumed), "open");
+    assert.equal(await open("few", query, resumed), "open");
+    assert.equal(await open("many", query, resumed), "events_missed");
+    assert.equal(await open("many", query), "open");
+  }
+});
+
+scenario(
+  "a topic is live only once a distant publisher sends to it",
+  { ...once, network: { delay: { kind: "constant", ms: 150 } } },
+  async (sim) => {
+    const price = defineTopic("price", z.int());
+    const { value: server } = await sim.node(
+      "a",
+      simulatedNode({ plugins: { "public-gateway": gatewayFor(["price"]) } }),
+    );
+    const { value: publisher } = await sim.node(
+      "b",
+      simulatedNode({ plugins: { static: { seeds: ["a:7000"] } } }),
+    );
+    server.serveTopic(price, { authorize: () => true });
+    await sim.run(10_000);
+    await publisher.publish(price, {}, 0);
+    await sim.run(5000);
+    const network = new PageNetwork(() => server);
+    let status;
+    const options = { onStatus: (it) => status = it, onGap() {} };
+    const view = follow(topic(`${base}/price`, { fetch: network.fetch }).subscribe({}, options));
+    for (const value of [1, 2]) {
+      await sim.until(() => status === "live");
+      await publisher.publish(price, {}, value);
+      await sim.run(2000);
+      network.goOffline();
+      await sim.run(2000);
+      network.goOnline();
+    }
+    assert.deepEqual(view, { items: [1, 2], error: undefined });
   },
 );
 

@@ -70,7 +70,6 @@ export async function readInput(
   }
   const takesFile = hasByteItems(method, "uploadItem");
   if (takesFile && hasRawBody(request)) {
-    checkNoForm(request);
     return {
       input: queryInput(request.url, method, encoding),
       upload: fileChunks(uploadOf(request, host), signal),
@@ -87,18 +86,6 @@ export async function readInput(
   const { value } = await upload.next();
   const isNull = value === null && request.headers.get("mycnet-input") === "null";
   return { input: isNull ? null : value ?? undefined, upload };
-}
-
-/** The handler would store a form's boundaries and headers as a part of the file. */
-function checkNoForm(request: Request): void {
-  if (mediaType(request) !== "multipart/form-data") return;
-  throw new MycnetError(
-    "unsupported_media_type",
-    "content-type: a multipart form is not supported",
-    {
-      remedy: "Send the file itself as the body, and the input in the query.",
-    },
-  );
 }
 
 async function* fileChunks(

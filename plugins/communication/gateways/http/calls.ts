@@ -66,12 +66,18 @@ import { download, minUnreadLimitMs } from "./download.ts";
 import { leaseHeader, Leases, type LeaseTerms, leaseTerms } from "./leases.ts";
 import { isRecordWatch, openRecordWatch, withRecordWatch } from "./record_watch.ts";
 import { checkTransport, httpMethodsOf, wantsFile } from "./transport_check.ts";
+import { uploadRefusal } from "./upload_headers.ts";
 import { keepAuthenticated } from "./reauthentication.ts";
 import { Feeds } from "./feeds.ts";
 import { openServiceStream, ResponseStream, type StreamRequest } from "./response_stream.ts";
 import type { StreamItems } from "./stream_item.ts";
-import { sessionKey, subscribeInput } from "./sessions.ts";
-import { type InFlightCall, InFlightCalls, type InFlightLimits } from "./in_flight.ts";
+import { lastEventId, sessionKey, subscribeInput } from "./sessions.ts";
+import {
+  type InFlightCall,
+  InFlightCalls,
+  type InFlightLimits,
+  type OpenCall,
+} from "./in_flight.ts";
 import { isRequestId, ResentRequests } from "./resent_requests.ts";
 import { clientKey, isAutomaticKey } from "./idempotency.ts";
 import { callIdKey, shortDigest } from "../../../shared/calls/gateway_client.ts";
@@ -110,15 +116,15 @@ export interface Caller {
   options(headers: OptionHeaders | undefined): MutableOptions;
   /**
    * Returns the caller with its current permissions. Called periodically while items flow.
-   * @throws if its credentials have expired or were revoked.
+   * @param open is absent for a request that has yet to be admitted.
+   * @throws if its credentials were revoked, or have expired and `open` is no transfer.
    */
-  renewed(): Caller | Promise<Caller>;
+  renewed(open?: OpenCall): Caller | Promise<Caller>;
   /**
    * Runs the application's middleware and authenticator again.
-   * @param isEndless true for a stream whose reader expects to reconnect.
    * @throws unless they admit the same client.
    */
-  readonly reauthenticate?: ((isEndless?: boolean) => Promise<void>) | undefined;
+  readonly reauthenticate?: ((open?: OpenCall) => Promise<void>) | undefined;
 }
 
 /** How long a call waits for a service or method that this gateway has never heard of, in ms. */
@@ -410,6 +416,12 @@ export class HttpCalls implements AsyncDisposable {
         return notAllowed(httpMethodsOf(method, isSession).join(", "));
       }
       if (!headers.leaseId) checkTransport(request, call.isOverSocket, subject, method);
+      describeCall(call, method);
+      const refusal = call.uploads && uploadRefusal(request);
+      if (refusal) {
+        call.finish();
+        return refusal;
+      }
       // A session's client sends a key with each call. A stream has no result to come back for.
       if (key !== undefined && isSession && streaming) call.follow(request.signal);
       const target = { method, isSession, maxBytes: this.#maxBodyBytes, signal: call.signal };
@@ -429,7 +441,6 @@ export class HttpCalls implements AsyncDisposable {
       if (key !== undefined) all.idempotencyKey = clientKey(caller.name, key);
       if (key !== undefined && isAutomaticKey(key)) all.isKeyAutomatic = true;
       const sent = isSession && streaming ? subscribeInput(request, input) : input;
-      describeCall(call, method);
       if (isLightStream(method, headers, input)) this.#inFlight.countAsStream(call);
       const terms = offeredLease(request, headers, caller, method, input);
       if (method.kind !== "unary") this.#keepWhileAllowed(call, caller, description, name, terms);
@@ -440,7 +451,7 @@ export class HttpCalls implements AsyncDisposable {
         const isResumable = headers.resumes && call.isEndless && method.idempotent && !upload;
         const stream = { service, method: name, input: sent, options: all, encoding, isResumable };
         if (wantsFile(request, method)) return await this.#download(request, stream, call, format);
-        return this.#stream(await this.#open(method, stream), call, format, caller, terms);
+        return this.#stream(await this.#open(request, method, stream), call, format, caller, terms);
       }
       const value = toJsonValue(await this.#services.call(service, name, input, all), encoding);
       return call.deliver(`${JSON.stringify(value)}\n`);
@@ -474,7 +485,7 @@ export class HttpCalls implements AsyncDisposable {
     const isStrict = (): boolean => authorizationOf(caller, service, method)?.isStrict === true;
     const wasStrict = isStrict();
     call.keepWhile(async () => {
-      caller = await caller.renewed();
+      caller = await caller.renewed(call);
       this.#mustSee(caller, service.name, method);
       // Its server has no rule to ask again, so a change of the configuration has to end it.
       if (!wasStrict && !service.authorizes && isStrict()) throw closedNameError(service.name);
@@ -489,10 +500,10 @@ export class HttpCalls implements AsyncDisposable {
    * Resolves only once a server has accepted the call or sent its first item, so that a refused
    * call gets an error status.
    */
-  #open(method: MethodDescription, request: StreamRequest): Promise<StreamItems> {
-    if (isRecordWatch(method)) return openRecordWatch(this.#host, this.#services, request);
-    if (request.options.key !== undefined) return this.#feeds.follow(request);
-    return openServiceStream(this.#services, request);
+  #open(request: Request, method: MethodDescription, stream: StreamRequest): Promise<StreamItems> {
+    if (isRecordWatch(method)) return openRecordWatch(this.#host, this.#services, stream);
+    if (stream.options.key === undefined) return openServiceStream(this.#services, stream);
+    return this.#feeds.follow({ ...stream, lastEventId: lastEventId(request) });
   }
 
   #download(
@@ -569,6 +580,8 @@ function authorizationOf(
 function describeCall(call: InFlightCall, method: MethodDescription): void {
   call.isEndless = method.endless === true;
   call.uploads = method.kind === "upload" || method.kind === "duplex";
+  const hasFile = hasByteItems(method, "uploadItem") || hasByteItems(method, "streamItem");
+  call.isTransfer = !call.isEndless && (hasFile || method.kind === "upload");
   // A slow reader of small items may take hours to empty the buffers, so only bytes have a limit.
   if (hasByteItems(method, "streamItem")) {
     call.unreadLimitMs = Math.max(minUnreadLimitMs, method.timeoutMs ?? 0);

@@ -64,8 +64,8 @@ export class Follower implements StreamItems {
   start(position: number): void {
     this.failedResumes = 0;
     if (!this.hasEnded) this.#restartRechecks();
-    const gap = gapBetween(this.position, position);
-    if (gap !== undefined) this.end(gap);
+    const gap = gapBetween(this.position ?? this.request.lastEventId, position);
+    if (gap !== undefined) return this.end(gap);
     if (this.position !== undefined) return;
     this.#enqueue(new StreamItem("position", position, position));
     if (this.#deadlineMs === undefined) return;

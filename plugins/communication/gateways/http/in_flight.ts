@@ -65,6 +65,9 @@ interface Step {
   deadline: Deadline | undefined;
 }
 
+/** What a check of its client's credentials needs to know about an open call. */
+export type OpenCall = Pick<InFlightCall, "isEndless" | "isTransfer">;
+
 /** One in-flight call. */
 export class InFlightCall implements IntrusiveSetMember {
   setIndex = -1;
@@ -76,6 +79,8 @@ export class InFlightCall implements IntrusiveSetMember {
   quietSinceMs: number | undefined;
   /** True for a stream that is declared `endless`. */
   isEndless = false;
+  /** True for an upload or a download, which outlives its credentials: it would have to start again. */
+  isTransfer = false;
   /** True if the call has an upload, which may still be being read when the call finishes. */
   uploads = false;
   /** True for a stream that a WebSocket carries. */

@@ -9,7 +9,7 @@ import {
   type RateLimitedLogger,
 } from "../../../../core/mod.ts";
 import { isRefusalCode, Recheck } from "../../../shared/calls/recheck.ts";
-import type { InFlightCall } from "./in_flight.ts";
+import type { InFlightCall, OpenCall } from "./in_flight.ts";
 
 /** An authenticator may throw for an expired token, and only a new request can bring a fresh one. */
 const maxFailures = 5;
@@ -24,7 +24,7 @@ export function reopenError(message: string, remedy = "Open the stream again."):
 /** A stream's authenticator. */
 export interface Reauthentication {
   /** Resolves if it still recognizes the client. */
-  check(isEndless: boolean): Promise<void>;
+  check(open: OpenCall): Promise<void>;
   /** The time within which the stream must end, in ms. */
   readonly limitMs: number;
 }
@@ -51,7 +51,7 @@ export function keepAuthenticated(
   // The checks belong to no request's trace.
   call.recheck = inCleanContext(() =>
     new Recheck(host, limitMs, {
-      check: () => check(call.isEndless).then(passed, failed),
+      check: () => check(call).then(passed, failed),
       isRefusal,
       refuse: (error) => call.refuse(error),
     })

@@ -16,6 +16,8 @@ export interface StreamRequest {
   readonly encoding: Encoding;
   /** True if a service's stream starts with the event `resumable`. */
   readonly isResumable?: boolean;
+  /** The position that a session's subscriber had reached on an earlier connection. */
+  readonly lastEventId?: number | undefined;
 }
 
 /** Calls a service's method. Resolves once a server has accepted the call or sent an item. */

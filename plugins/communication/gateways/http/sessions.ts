@@ -18,10 +18,17 @@ export function sessionKey(request: Request, type: string): string {
 
 /** Returns the input of `subscribe`. `Last-Event-ID` overrides `?after=`, which overrides the body. */
 export function subscribeInput(request: Request, body: unknown): unknown {
-  const header = request.headers.get("last-event-id") || undefined;
-  const after = header ?? parameter(request.url, "after");
-  if (after === undefined) return body;
-  if (/^\d{1,15}$/.test(after)) return { after: Number(after) };
-  const field = header === undefined ? "after" : "Last-Event-ID";
+  const after = lastEventId(request) ?? sequenceOf("after", parameter(request.url, "after"));
+  return after === undefined ? body : { after };
+}
+
+/** Returns the position of an `EventSource` that reconnects. @throws `invalid_argument`. */
+export function lastEventId({ headers }: Request): number | undefined {
+  return sequenceOf("Last-Event-ID", headers.get("last-event-id") || undefined);
+}
+
+function sequenceOf(field: string, text: string | undefined): number | undefined {
+  if (text === undefined) return undefined;
+  if (/^\d{1,15}$/.test(text)) return Number(text);
   throw invalidFields([{ field, message: "must be an event's sequence number" }]);
 }

@@ -14,7 +14,7 @@
  * again only if the issuer's configuration has changed. A function may read a database, so it runs
  * again only once in each `recheckInterval`, and never for credentials that it calls single-use.
  * For a mounted gateway, the application's middleware runs with it, or else for a renewal
- * (../http/leases.ts).
+ * (../http/leases.ts). The expiry of credentials ends a stream, but not an upload or a download.
  *
  * Handlers trust metadata, so a client may set only the listed keys, and the gateway sets the
  * client's identity. Clients cannot choose the node, priority or attempts.
@@ -31,6 +31,7 @@ import {
   type Authenticate,
   CallError,
   clientMetadata,
+  codeOf,
   type GatewayClient,
   type Host,
   MycnetError,
@@ -39,17 +40,20 @@ import {
 } from "../../../../core/mod.ts";
 import { callOptions, type MutableOptions, type OptionHeaders } from "../http/call_options.ts";
 import type { Caller } from "../http/calls.ts";
+import type { OpenCall } from "../http/in_flight.ts";
 import { reopenError } from "../http/reauthentication.ts";
 import { type Authentication, Authenticators } from "./authenticators.ts";
 import type { Config } from "./config.ts";
 import { Tokens, unauthenticated } from "./credentials.ts";
-import { isFromForeignPage } from "./cross_origin.ts";
+import { isFromForeignPage, isLink, missingOrigin } from "./cross_origin.ts";
 
 const reservedOptions = ["node", "priority", "attempts"] as const;
 
 function refuse(field: string): MycnetError {
   return invalidFields([{ field, message: "cannot be set by clients" }]);
 }
+
+type Resend = (check: (passed: Request) => Promise<void>, open?: OpenCall) => Promise<void>;
 
 /** The connection on which a request arrived. */
 export interface Peer {
@@ -118,35 +122,44 @@ export class Access {
   originOf(request: Request): string | undefined {
     if (this.#config.tls === undefined) this.#checkHost(request);
     const origin = request.headers.get("origin") ?? undefined;
-    if (origin === undefined) return void this.#refuseForgery(request);
-    if (this.#config.origins.includes(origin)) return origin;
+    if (origin === undefined && !isLink(request) && this.#mayBeForged(request)) {
+      throw missingOrigin();
+    }
+    if (origin === undefined || this.#config.origins.includes(origin)) return origin;
     throw new MycnetError("permission_denied", `origin ${origin} is not allowed`, {
       remedy: "Add the origin to the gateway's `origins` option.",
     });
   }
 
-  /** A function may read cookies even without `credentials`, for pages of the gateway's origin. */
-  #refuseForgery(request: Request): void {
+  /**
+   * True for a request without an Origin whose credentials a foreign page may be using. A function
+   * may read cookies even without `credentials`, for pages of the gateway's origin.
+   */
+  #mayBeForged(request: Request): boolean {
     const { credentials, origins } = this.#config;
     const isAtRisk = credentials ||
       (this.#authenticators.functions.size > 0 && request.headers.has("cookie"));
-    if (!isAtRisk || !isFromForeignPage(request, origins)) return;
-    throw new MycnetError(
-      "permission_denied",
-      "a cross-origin request must have an Origin header",
-      {
-        remedy: "Use fetch or EventSource from a page of the gateway's `origins`.",
-      },
-    );
+    return isAtRisk && isFromForeignPage(request, origins);
   }
 
   /** Authenticates a request. @throws `unauthenticated`, `rate_limited`, `overloaded`. */
   callerOf(request: Request, peer: Peer): Caller | Promise<Caller> {
     const nowMs = this.#host.now();
+    if (isLink(request) && !request.headers.has("origin") && this.#mayBeForged(request)) {
+      return this.#foreignCaller(request, peer, nowMs);
+    }
     const client = this.tokens.cachedClientOf(request, nowMs);
     if (client === undefined) return this.#authenticate(request, peer, nowMs);
     this.#limitRate(client, nowMs);
     return this.#caller({ client, by: "token" }, request, peer, true);
+  }
+
+  /** A foreign page's image or link may name an anonymous method. No authenticator sees it. */
+  #foreignCaller(request: Request, peer: Peer, nowMs: number): Caller {
+    if (this.#config.anonymous.length === 0) throw missingOrigin();
+    const known = this.#anonymous(this.#addressOf(request, peer));
+    this.#limitRate(known.client, nowMs);
+    return { ...this.#caller(known, request, peer), refusal: missingOrigin };
   }
 
   async #authenticate(request: Request, peer: Peer, nowMs: number): Promise<Caller> {
@@ -154,6 +167,7 @@ export class Access {
     const known: Authentication = client !== undefined
       ? { client, by: "token" }
       : await this.#recognize(request, peer);
+    this.#checkExpiry(known.client);
     this.#limitRate(known.client, nowMs);
     return this.#caller(known, request, peer);
   }
@@ -194,7 +208,7 @@ export class Access {
         );
       },
       options: (headers) => this.#options(headers, client),
-      renewed: () => this.#renewed(known, request, peer, this.#config),
+      renewed: (open) => this.#renewed(known, request, peer, this.#config, open),
       reauthenticate: this.#reauthentication(known, request, peer),
     };
   }
@@ -205,12 +219,13 @@ export class Access {
     request: Request,
     peer: Peer,
     was: Config,
+    open: OpenCall | undefined,
   ): Promise<Caller> {
     if (this.successor !== undefined) {
-      return await this.successor.#renewed(known, request, peer, was);
+      return await this.successor.#renewed(known, request, peer, was, open);
     }
     const { by, client: { name } } = known;
-    this.#checkExpiry(known.client);
+    this.#checkExpiry(known.client, open);
     let client: GatewayClient | undefined = known.client;
     if (by === "token") client = await this.tokens.clientOf(request, this.#host.now());
     else if (by === "nobody") client = { name, services: this.#config.anonymous };
@@ -222,41 +237,59 @@ export class Access {
     return this.#caller({ client, by }, request, peer);
   }
 
-  #checkExpiry({ expiresAt = Infinity }: GatewayClient): void {
-    if (expiresAt <= this.#host.wallTime()) throw unauthenticated("the credentials have expired");
+  #hasExpired({ expiresAt = Infinity }: GatewayClient, at = this.#host.wallTime()): boolean {
+    return expiresAt <= at;
+  }
+
+  #checkExpiry(client: GatewayClient, open?: OpenCall): void {
+    if (open?.isTransfer || !this.#hasExpired(client)) return;
+    throw unauthenticated("the credentials have expired");
   }
 
   /** Returns the check that repeats what the application's code has decided about a request. */
   #reauthentication(known: Authentication, request: Request, peer: Peer): Caller["reauthenticate"] {
-    const { by, client: { name, recheck } } = known;
-    if (recheck === false || (typeof by !== "function" && !peer.isMounted)) return undefined;
-    const check = (passed: Request): Promise<void> => this.#reauthenticate(known, passed);
-    if (!peer.isMounted) return () => this.#authenticators.recheck(name, () => check(request));
-    const application = this.#application();
-    if (application.hasHandler) {
-      return () =>
-        this.#authenticators.recheck(name, () => application.recheck(request, peer, check));
-    }
-    // The authenticator may read what middleware has left in the async context.
-    const inRequestContext = AsyncLocalStorage.snapshot();
-    return (isEndless) => {
-      if (!isEndless) {
-        return this.#authenticators.recheck(name, () => inRequestContext(check, request));
+    const { by, client: was } = known;
+    if (was.recheck === false || (typeof by !== "function" && !peer.isMounted)) return undefined;
+    const resend = this.#resender(request, peer);
+    // Code that verifies a token refuses it once it has expired, which is no sign-out. Code that
+    // has accepted expired credentials can only refuse them for another reason.
+    let latest = was;
+    let acceptsExpired = false;
+    const check = async (passed: Request): Promise<void> => {
+      const askedAt = this.#host.wallTime();
+      const client = typeof by === "function" ? await by(passed) : was;
+      if (client?.name !== was.name) throw unauthenticated("the credentials were revoked");
+      latest = client;
+      acceptsExpired = this.#hasExpired(client, askedAt);
+    };
+    return async (open) => {
+      try {
+        await this.#authenticators.recheck(was.name, () => resend(check, open));
+      } catch (error) {
+        const isForExpiry = this.#hasExpired(latest) && !acceptsExpired &&
+          codeOf(error) !== "permission_denied";
+        if (isForExpiry && open?.isTransfer) return;
+        throw error;
       }
-      const remedy = "Open the stream again. To keep it open, pass the handler to gateway.serve.";
-      return Promise.reject(reopenError("the stream must pass the application again", remedy));
+      this.#checkExpiry(latest, open);
+      if (hasSameClaims(latest, was) && isDeepStrictEqual(latest.services, was.services)) return;
+      // Its server has the claims with which the stream was opened.
+      throw reopenError(`the permissions of ${was.name} have changed`);
     };
   }
 
-  /** Asks the function that has recognized a client, if any, whether it still does. */
-  async #reauthenticate({ by, client: was }: Authentication, request: Request): Promise<void> {
-    if (typeof by !== "function") return;
-    const client = await by(request);
-    if (client?.name !== was.name) throw unauthenticated("the credentials were revoked");
-    this.#checkExpiry(client);
-    if (hasSameClaims(client, was) && isDeepStrictEqual(client.services, was.services)) return;
-    // Its server has the claims with which the stream was opened.
-    throw reopenError(`the permissions of ${was.name} have changed`);
+  /** Returns the function that takes a request to a check again, through any middleware. */
+  #resender(request: Request, peer: Peer): Resend {
+    if (!peer.isMounted) return (check) => check(request);
+    const application = this.#application();
+    if (application.hasHandler) return (check) => application.recheck(request, peer, check);
+    // The authenticator may read what middleware has left in the async context.
+    const inRequestContext = AsyncLocalStorage.snapshot();
+    return (check, open) => {
+      if (!open?.isEndless) return inRequestContext(check, request);
+      const remedy = "Open the stream again. To keep it open, pass the handler to gateway.serve.";
+      return Promise.reject(reopenError("the stream must pass the application again", remedy));
+    };
   }
 
   /** Returns the client that an authenticator recognizes, or else an anonymous one. */
@@ -264,10 +297,14 @@ export class Access {
     const address = this.#addressOf(request, peer);
     const known = await this.#authenticators.recognize(request, address);
     if (known !== undefined) return known;
-    const { anonymous: services } = this.#config;
     if (request.headers.has("authorization")) throw unauthenticated("unknown token");
-    if (services.length === 0) throw unauthenticated("no token was presented");
-    return { client: { name: `anonymous:${address}`, services }, by: "nobody" };
+    if (this.#config.anonymous.length === 0) throw unauthenticated("no token was presented");
+    return this.#anonymous(address);
+  }
+
+  #anonymous(address: string): Authentication {
+    const client = { name: `anonymous:${address}`, services: this.#config.anonymous };
+    return { client, by: "nobody" };
   }
 
   /**

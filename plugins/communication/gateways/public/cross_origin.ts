@@ -1,5 +1,5 @@
 /** CORS for the listed origins, and protection against cross-site request forgery (CSRF). */
-import { requestIdHeader } from "../../../../core/mod.ts";
+import { MycnetError, requestIdHeader } from "../../../../core/mod.ts";
 import { leaseHeader } from "../http/leases.ts";
 
 /**
@@ -7,19 +7,29 @@ import { leaseHeader } from "../http/leases.ts";
  * gateway's own. Images, scripts, frames, links and no-cors fetches are such requests, and they
  * carry the user's cookies. All of them are GET or HEAD, which is enough to subscribe.
  */
-export function isFromForeignPage(
-  { headers, method }: Request,
-  origins: readonly string[],
-): boolean {
+export function isFromForeignPage(request: Request, origins: readonly string[]): boolean {
+  const { headers } = request;
   const site = headers.get("sec-fetch-site");
   // "same-site" includes sibling domains and other ports. "none" is the address bar.
   if (site !== null) return site !== "same-origin" && site !== "none";
-  if (method !== "GET" && method !== "HEAD") return false;
+  if (!isLink(request)) return false;
   // Over plain HTTP, browsers omit Sec-Fetch-Site. A page can withhold its Referer, but can forge
   // neither that nor, without a preflight, the User-Agent.
   if (!headers.has("cookie") || !headers.get("user-agent")?.startsWith("Mozilla/")) return false;
   const page = URL.parse(headers.get("referer") ?? "");
   return page === null || !(page.host === headers.get("host") || origins.includes(page.origin));
+}
+
+/** True for a request that an image or a link can make. */
+export function isLink({ method }: Request): boolean {
+  return method === "GET" || method === "HEAD";
+}
+
+/** Returns the refusal of a foreign page's request. */
+export function missingOrigin(): MycnetError {
+  return new MycnetError("permission_denied", "a cross-origin request must have an Origin header", {
+    remedy: "Use fetch or EventSource from a page of the gateway's `origins`.",
+  });
 }
 
 /** Responds to a CORS preflight request. */
