@@ -4,6 +4,7 @@
  * @module
  */
 export type {
+  ByteRange,
   CallContext,
   CallOptions,
   Client,

@@ -95,6 +95,8 @@ export class Call {
   #upload: "items" | "file" | undefined;
   /** True if it reopens a stream, and so may be repeated. */
   #isReopening = false;
+  /** Set if it resumes a download: the file's version, and the offset of the first missing byte. */
+  #rest: { readonly etag: string; readonly start: number } | undefined;
   /** The failure of the attempts so far. */
   #lastFailure: CallError | undefined;
   /** 0 once the call must not be repeated. */
@@ -299,7 +301,7 @@ export class Call {
     const isSession = this.#key !== undefined;
     let url = `${this.#url}/${encodeURIComponent(this.#method)}`;
     if (isSession) url += `?key=${encodeURIComponent(this.#key!)}`;
-    if (this.#upload === "file" && this.#inputText) {
+    if ((this.#upload === "file" || this.#rest) && this.#inputText) {
       url += `?mycnet-input=${encodeURIComponent(this.#inputText.trim())}`;
     }
     const fields = {
@@ -313,9 +315,13 @@ export class Call {
       "mycnet-affinity": affinity && encodeURIComponent(affinity),
       "mycnet-metadata": `${new URLSearchParams(metadata)}`,
       "mycnet-timeout": timeout === undefined ? undefined : `${this.#leftMs()}`,
+      "range": this.#rest && `bytes=${this.#rest.start}-`,
+      "if-match": this.#rest?.etag,
     };
     const headers = await this.#headers(fields, this.firstUser);
     if (Date.now() >= this.sendBefore) throw new Error("it is too late to repeat the call");
+    // Only a GET can ask for a range.
+    if (this.#rest) return this.#file(await this.#request(url, headers));
     const overHttp = () =>
       this.#request(url, headers, {
         method: "POST",
@@ -434,19 +440,42 @@ export class Call {
   }
 
   /** Returns a download whose body fails with a `CallError` unless it is complete. */
-  #file({ body, headers }: Response): Response {
+  #file({ body, headers, status }: Response): Response {
+    if (this.#rest && status !== 206) throw new Error("the gateway cannot resume the download");
     const reader = body!.getReader();
-    const pull = async (controller: ReadableStreamDefaultController): Promise<void> => {
-      const { done, value } = await this.#readUnlessStalled(reader).catch((error) => {
+    const etag = headers.has("accept-ranges") && this.#options.resume !== false &&
+      headers.get("etag");
+    let bytes = 0;
+    /** The download of the rest, once this one has broken. */
+    let rest: Call | undefined;
+    let restReader: ReadableStreamDefaultReader<Uint8Array> | undefined;
+    const read = (): Promise<ReadableStreamReadResult<Uint8Array>> =>
+      restReader?.read() ?? this.#readUnlessStalled(reader).catch(async (error) => {
         const failure = new CallError({ ...this.#failure(error).problem, mayHaveRun: true }, error);
         this.cancel();
-        throw failure;
+        // Without progress, it might be asked for again and again.
+        if (!etag || bytes === 0 || failure.code === "aborted") throw failure;
+        this.#gateways.failed(this.#url);
+        rest = new Call(this.#gateways, this.#method, { ...this.#options, timeout: undefined });
+        rest.#isReopening = true;
+        rest.#rest = { etag, start: (this.#rest?.start ?? 0) + bytes };
+        const response = await rest.make(this.sentInput(), undefined, {}) as Response;
+        restReader = response.body!.getReader();
+        return restReader.read();
       });
+    const pull = async (controller: ReadableStreamDefaultController): Promise<void> => {
+      const { done, value } = await read();
+      bytes += value?.length ?? 0;
       if (!done) return controller.enqueue(value);
       this.#options.signal?.removeEventListener("abort", this.cancel);
       controller.close();
     };
-    return new Response(new ReadableStream({ pull, cancel: this.cancel }), { headers });
+    const cancel = (): void => {
+      this.cancel();
+      rest?.cancel();
+      restReader?.cancel().catch(() => {});
+    };
+    return new Response(new ReadableStream({ pull, cancel }), { headers });
   }
 
   async *#events(response: Response): AsyncGenerator<StreamEvent> {

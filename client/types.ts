@@ -25,7 +25,8 @@ export interface CallOptions {
   readonly metadata?: Readonly<Record<string, string>>;
   /**
    * Whether a subscription or an endless, idempotent stream is reopened when it breaks. The latter
-   * starts again, and so may repeat items. Default true.
+   * starts again, and so may repeat items. A download resumes if its handler offers `ranges`.
+   * Default true.
    */
   readonly resume?: boolean;
   /** Called when a stream is live, and with the cause before each attempt to reopen it. */

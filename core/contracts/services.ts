@@ -397,12 +397,38 @@ export interface FileDescription {
   readonly inline?: boolean | undefined;
   /** The `Cache-Control` header. Default `private, no-store`. */
   readonly cacheControl?: string | undefined;
+  /** A text that changes whenever the bytes do, such as a hash. It becomes the `ETag` header. */
+  readonly etag?: string | undefined;
+  /**
+   * True if the handler sends just the bytes that `describeFile` returns, so that a download can
+   * seek and resume. It needs `length` and `etag`.
+   */
+  readonly ranges?: boolean | undefined;
+}
+
+/** A part of a file. */
+export interface ByteRange {
+  /** The offset of its first byte. */
+  readonly start: number;
+  /** The offset after its last byte. `Infinity` for a file without a `length`. */
+  readonly end: number;
+}
+
+/** The headers with which a download asks for a part of a file. */
+export interface RangeRequest {
+  /** The `Range` header. */
+  readonly range?: string | undefined;
+  /** The `If-Range` header. */
+  readonly ifRange?: string | undefined;
 }
 
 /** What the context of a method whose `stream` is bytes has too. */
 export interface FileContext {
-  /** Describes the file that a gateway's client downloads. Call it before the first chunk. */
-  describeFile(file: FileDescription): void;
+  /**
+   * Describes the file that a gateway's client downloads. Call it before the first chunk.
+   * @returns the bytes to send, which may be none. Without `ranges`, that is the whole file.
+   */
+  describeFile(file: FileDescription): ByteRange;
 }
 
 /** A call as middleware sees it. */
@@ -724,7 +750,7 @@ export interface Services {
    * after this call has ended. That returns undefined if the type has no `authorize`.
    *
    * `described` is for a stream of bytes. It is called before the first chunk if the handler has
-   * described a file.
+   * described a file. `part` then asks for a part of that file.
    */
   stream(
     service: string,
@@ -733,6 +759,7 @@ export interface Services {
     options?: NamedCallOptions & {
       readonly accepted?: () => void;
       readonly described?: (file: FileDescription) => void;
+      readonly part?: RangeRequest;
       readonly subscribed?: (after: number) => void;
       readonly shareable?: (feed: string) => void;
       readonly recheckable?: (check: (after: number) => Promise<void> | undefined) => void;

@@ -1,5 +1,6 @@
 /** What a gateway's call carries besides its input: its client, and how it must be authorized. */
 import type { AuthenticatedClient, GatewayClient } from "../contracts/gateway.ts";
+import type { RangeRequest } from "../contracts/services.ts";
 
 const claimPrefix = "client.";
 /**
@@ -20,6 +21,8 @@ export interface GatewayTerms {
   readonly isRecheck?: boolean | undefined;
   /** A stream of bytes may start with the item that describes them as a file. */
   readonly wantsFile?: boolean | undefined;
+  /** The part of that file to send. Empty for all of it, and absent if the gateway runs release 10. */
+  readonly part?: RangeRequest | undefined;
 }
 
 /** Returns the metadata that names a client. */

@@ -150,6 +150,7 @@ const headers = {
 type StreamCallbacks = {
   accepted?: unknown;
   described?: unknown;
+  part?: unknown;
   subscribed?: unknown;
   shareable?: unknown;
   recheckable?: unknown;
@@ -166,6 +167,7 @@ export const namedCall: OptionRules<NamedCallOptions & StreamCallbacks> = {
     headers,
     accepted: option.function,
     described: option.function,
+    part: object,
     subscribed: option.function,
     shareable: option.function,
     recheckable: option.function,

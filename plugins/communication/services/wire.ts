@@ -123,16 +123,23 @@ interface DecodedMetadata {
 
 /** @throws if the text is malformed. */
 function decodeTerms(text: string): GatewayTerms {
-  const { isRequired, isStrict, isRecheck, recheckMs, wantsFile } = JSON.parse(text);
+  const { isRequired, isStrict, isRecheck, recheckMs, wantsFile, part } = JSON.parse(text);
   return {
     isRequired: isRequired === true,
     isStrict: isStrict === true,
     isRecheck: isRecheck === true,
     wantsFile: wantsFile === true,
+    part: part
+      ? { range: textOrNothing(part.range), ifRange: textOrNothing(part.ifRange) }
+      : undefined,
     recheckMs: typeof recheckMs === "number"
       ? Math.min(Math.max(recheckMs, recheckLimits.minMs), recheckLimits.maxMs)
       : undefined,
   };
+}
+
+function textOrNothing(value: unknown): string | undefined {
+  return typeof value === "string" ? value : undefined;
 }
 
 /** Decodes the metadata field. Returns undefined if it is malformed. */

@@ -450,7 +450,9 @@ export class HttpCalls implements AsyncDisposable {
       if (streaming) {
         const isResumable = headers.resumes && call.isEndless && method.idempotent && !upload;
         const stream = { service, method: name, input: sent, options: all, encoding, isResumable };
-        if (wantsFile(request, method)) return await this.#download(request, stream, call, format);
+        if (wantsFile(request, method)) {
+          return await this.#download(request, method, stream, call, format);
+        }
         return this.#stream(await this.#open(request, method, stream), call, format, caller, terms);
       }
       const value = toJsonValue(await this.#services.call(service, name, input, all), encoding);
@@ -507,17 +509,18 @@ export class HttpCalls implements AsyncDisposable {
   }
 
   #download(
-    { method }: Request,
-    request: StreamRequest,
+    request: Request,
+    method: MethodDescription,
+    stream: StreamRequest,
     call: InFlightCall,
     format: AnswerFormat,
   ): Promise<Response> {
     // Nobody gets that problem, but making it logs an internal error.
     const failed = (error: unknown): void => void this.#problem(call.reasonOf(error), format);
-    return download(request, {
+    return download(request, stream, {
       services: this.#services,
       call,
-      omitsBody: method === "HEAD",
+      answersGet: httpMethodsOf(method, false).includes("GET"),
       failed,
     });
   }

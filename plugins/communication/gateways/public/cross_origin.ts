@@ -2,6 +2,18 @@
 import { MycnetError, requestIdHeader } from "../../../../core/mod.ts";
 import { leaseHeader } from "../http/leases.ts";
 
+const exposedHeaders = [
+  "accept-ranges",
+  "allow",
+  "content-disposition",
+  "content-range",
+  "etag",
+  "retry-after",
+  "www-authenticate",
+  leaseHeader,
+  requestIdHeader,
+].join(", ");
+
 /**
  * True if a browser sent a request without `Origin` for a page that is not known to be the
  * gateway's own. Images, scripts, frames, links and no-cors fetches are such requests, and they
@@ -61,9 +73,6 @@ export function withCorsHeaders(
   headers.set("vary", "origin");
   headers.set("access-control-allow-origin", origin);
   if (credentials) headers.set("access-control-allow-credentials", "true");
-  headers.set(
-    "access-control-expose-headers",
-    `allow, content-disposition, retry-after, www-authenticate, ${leaseHeader}, ${requestIdHeader}`,
-  );
+  headers.set("access-control-expose-headers", exposedHeaders);
   return response;
 }

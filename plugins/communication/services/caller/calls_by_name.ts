@@ -97,10 +97,10 @@ export class CallsByName {
     input: unknown,
     options: StreamOptions = {},
   ): AsyncIterableIterator<unknown> {
-    const { accepted, described, subscribed, shareable, recheckable, ...others } = options;
+    const { accepted, described, part, subscribed, shareable, recheckable, ...others } = options;
     return new CancellableIterator(sourceOnDemand(async () => {
       const { target, args } = await this.#prepare(service, method, input, others, true);
-      const terms = described ? { ...args.terms, wantsFile: true } : args.terms;
+      const terms = described ? { ...args.terms, wantsFile: true, part } : args.terms;
       const all = { ...args, terms, accepted, described, subscribed, shareable, recheckable };
       return this.#deps.caller.stream(target, this.#defaults, all);
     }));

@@ -1,6 +1,7 @@
 /** The response stream and the upload of a served call. */
 import {
   type AnySchema,
+  type ByteRange,
   CallError,
   excessOf,
   type FileDescription,
@@ -16,10 +17,11 @@ import {
   type ServedCallOwner,
   type ServerExchange,
 } from "./incoming_call.ts";
-import { checkedFile } from "../file_description.ts";
+import { checkedFile, fileForGateway } from "../file_description.ts";
 import { ItemQueue, ParsedUpload } from "../items.ts";
 import { decodeBody, encodeBody } from "../wire.ts";
 import { Recheck } from "../../../shared/calls/recheck.ts";
+import { selectRange } from "../../../shared/http/byte_range.ts";
 
 /** How long a stream that is being closed may keep its slot. */
 const closingMs = 100;
@@ -65,9 +67,11 @@ export class CallStreams {
   }
 
   /** See `FileContext.describeFile`. */
-  describeFile(file: FileDescription): void {
+  describeFile(file: FileDescription): ByteRange {
     if (this.#file === "too late") throw new TypeError("call describeFile before the first chunk");
     this.#file = checkedFile(file);
+    const whole = { start: 0, end: this.#file.length ?? Infinity };
+    return selectRange(this.#call.terms?.part ?? {}, this.#file) ?? whole;
   }
 
   /** Queues an uploaded item. */
@@ -151,9 +155,12 @@ export class CallStreams {
   }
 
   #sendFileDescription(): void {
-    const file = this.#file;
+    const { terms } = this.#call;
+    const file = this.#file as FileDescription | undefined;
     this.#file = "too late";
-    if (file && this.#call.terms?.wantsFile) this.#exchange.item(encodeBody(file, "file"));
+    if (file && terms?.wantsFile) {
+      this.#exchange.item(encodeBody(fileForGateway(file, terms), "file"));
+    }
   }
 
   /** Closes the handler's stream, and then releases the call. */

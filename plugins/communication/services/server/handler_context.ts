@@ -3,6 +3,7 @@ import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
 import {
   bindMethods,
+  type ByteRange,
   type CallContext,
   clientOf,
   type FileContext,
@@ -92,11 +93,11 @@ class Context implements CallContext {
     return this.#call.deadline();
   }
 
-  describeFile(file: FileDescription): void {
+  describeFile(file: FileDescription): ByteRange {
     if (!this.#call.method.streaming) {
       throw new TypeError("describeFile needs a method with `stream`");
     }
-    this.#call.describeFile(file);
+    return this.#call.describeFile(file);
   }
 }
 

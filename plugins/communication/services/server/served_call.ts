@@ -18,6 +18,7 @@ import {
   abortSafely,
   type AnySchema,
   asPromise,
+  type ByteRange,
   CallError,
   type CallGate,
   codeOf,
@@ -355,8 +356,8 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     return this.#streams!.upload;
   }
 
-  describeFile(file: FileDescription): void {
-    this.#streams!.describeFile(file);
+  describeFile(file: FileDescription): ByteRange {
+    return this.#streams!.describeFile(file);
   }
 
   deadline(): number {
