@@ -56,6 +56,14 @@ export interface MethodDescription {
     readonly uploadItem?: JsonSchema;
     readonly streamItem?: JsonSchema;
   };
+  /** True if the response or an item may be undefined, which JSON Schema cannot say. */
+  readonly optionalOutput?: boolean;
+  /** The schemas that gateways publish in place of the others, in the form of `approximate`. */
+  readonly documented?: {
+    readonly input?: JsonSchema | undefined;
+    readonly output?: JsonSchema | undefined;
+    readonly streamItem?: JsonSchema | undefined;
+  };
 }
 
 /** A service as one node advertises it. */

@@ -34,6 +34,25 @@ export function approximateSchema(
   return describeSchema(schema, side, titled);
 }
 
+/** Marks a description within another, so that its references keep referring to its own root. */
+export function embedded(schema: JsonSchema): JsonSchema {
+  return { ...schema, $schema: "" };
+}
+
+/** True if an application's schema takes undefined. No library's description says so. */
+export function acceptsUndefined({ "~standard": standard }: AnySchema): boolean {
+  // The runtime's own schemas pass on any value, because it is checked elsewhere.
+  if (standard.vendor === "mycnet") return false;
+  try {
+    const result = standard.validate(undefined);
+    if (!(result instanceof Promise)) return result.issues === undefined;
+    result.catch(() => {});
+  } catch {
+    // A transform has not expected it.
+  }
+  return false;
+}
+
 /** Returns a service with all its schemas as clients of the HTTP protocol write their values. */
 export function publishedService(service: ServiceDescription): ServiceDescription {
   const errors = Object.entries(service.errors ?? {})
@@ -60,11 +79,29 @@ function titled(value: NonJsonValue): JsonSchema | undefined {
   return value.type === "other" ? undefined : { title: `$${value.type}` };
 }
 
-function publishedMethod({ approximate = {}, ...method }: MethodDescription): MethodDescription {
-  const parts = Object.entries(approximate)
-    .filter(([, schema]) => schema !== undefined && Object.keys(schema).length > 0)
-    .map(([part, schema]) => [part, published(schema, ["#"], "#")]);
-  return { ...method, ...Object.fromEntries(parts) };
+function publishedMethod(
+  { approximate, documented, optionalOutput, ...method }: MethodDescription,
+): MethodDescription {
+  const given = [...Object.entries(approximate ?? {}), ...Object.entries(documented ?? {})];
+  const parts: Record<string, JsonSchema> = Object.fromEntries(
+    given.filter(([, schema]) => schema !== undefined && Object.keys(schema).length > 0),
+  );
+  const answer = method.kind === "stream" || method.kind === "duplex" ? "streamItem" : "output";
+  const declared = parts[answer] ?? method[answer];
+  const undeclared = undeclaredAnswer({ ...method, optionalOutput });
+  if (declared && undeclared) parts[answer] = { anyOf: [embedded(declared), undeclared] };
+  const schemas = Object.entries(parts).map(([part, it]) => [part, published(it, ["#"], "#")]);
+  return { ...method, ...Object.fromEntries(schemas) };
+}
+
+/** Describes what a gateway may answer besides the values of a method's schema. */
+function undeclaredAnswer(
+  { name, stateVersion, optionalOutput }: MethodDescription,
+): JsonSchema | undefined {
+  const isOfTable = stateVersion !== undefined;
+  if (optionalOutput || (isOfTable && name === "get")) return { type: "null" };
+  // A client that may not read the record gets an empty object.
+  if (isOfTable && name === "update") return { type: "object", additionalProperties: false };
 }
 
 /**

@@ -21,7 +21,7 @@ import type {
 import { parseDuration } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import type { SchemaIssue } from "../kernel/schema.ts";
-import { approximateSchema } from "./approximate_schema.ts";
+import { acceptsUndefined, approximateSchema } from "./approximate_schema.ts";
 import { exactSchema } from "./describe_schema.ts";
 import { CallError } from "./failure.ts";
 import { nullable, option, type OptionRules, validateOptions } from "./options.ts";
@@ -200,10 +200,14 @@ export function inputError(issues: readonly SchemaIssue[], what = "the input"): 
 /** The runtime's own methods of a session type. */
 const hiddenMethods: readonly string[] = ["mycnetTransaction", "mycnetChanges"];
 
+/** The schemas that gateways publish for a definition of the runtime, by method. */
+export type DocumentedMethods = Readonly<Record<string, MethodDescription["documented"]>>;
+
 /** Describes a service for the directory, with JSON Schemas where they are available. */
 export function describeService(definition: ServiceDefinition): ServiceDescription {
   // A workflow's other methods are for nodes. What the directory lacks, no gateway can call.
   const { workflowMethods } = definition as { workflowMethods?: readonly string[] };
+  const { documented = {} } = definition as { documented?: DocumentedMethods };
   const isSession = isSessionType(definition);
   // The runtime's own services stay compatible without a comparison of their fields.
   const isCompared = isSession || !definition.name.startsWith("mycnet.");
@@ -216,7 +220,10 @@ export function describeService(definition: ServiceDefinition): ServiceDescripti
     methods: Object.entries(definition.methods)
       .filter(([name]) => !hiddenMethods.includes(name) || !isSession)
       .filter(([name]) => workflowMethods?.includes(name) ?? true)
-      .map(([name, method]) => describeMethod(name, method, isSession, isCompared)),
+      .map(([name, method]) => ({
+        ...describeMethod(name, method, isSession, isCompared),
+        ...(documented[name] && { documented: documented[name] }),
+      })),
     ...(errors.length > 0 && { errors: Object.fromEntries(errors.map(describeError)) }),
     ...(definition.httpStatuses && { httpStatuses: definition.httpStatuses }),
     ...(definition.retiredFields && { retiredFields: definition.retiredFields }),
@@ -261,6 +268,9 @@ export function describeMethod(
     ...(!uploadItem && rough("uploadItem", method.upload, "input")),
     ...(!streamItem && rough("streamItem", method.stream, "output")),
   };
+  const answer = output ?? streamItem ?? approximate.output ?? approximate.streamItem;
+  const optionalOutput = isCompared && Object.keys(answer ?? {}).some((it) => it !== "$schema") &&
+    acceptsUndefined(method.output ?? method.stream!);
   return {
     name,
     kind: kindOf(method),
@@ -276,6 +286,7 @@ export function describeMethod(
     ...(isSession && method.stateVersion &&
       { stateVersion: method.stateVersion, wholeRecords: true }),
     ...(Object.keys(approximate).length > 0 && { approximate }),
+    ...(optionalOutput && { optionalOutput }),
   };
 }
 

@@ -72,6 +72,9 @@ const method = z.object({
   anyCopy: flag,
   stateVersion: count.optional().catch(undefined),
   wholeRecords: flag,
+  optionalOutput: flag,
+  documented: z.object({ input: jsonSchema, output: jsonSchema, streamItem: jsonSchema })
+    .optional().catch(undefined),
   approximate: z.object({
     input: jsonSchema,
     output: jsonSchema,

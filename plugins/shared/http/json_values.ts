@@ -213,15 +213,19 @@ function unwrap(
         refuse(at, `must be a decimal integer of up to ${codecLimits.digits} digits`);
       }
       return BigInt(inner);
-    case "$date": {
-      const date = new Date(isoDate.test(inner) && dayExists(inner) ? inner : NaN);
-      return Number.isNaN(date.getTime()) ? refuse(at, "must be an ISO 8601 date") : date;
-    }
+    case "$date":
+      return parseIsoDate(inner) ?? refuse(at, "must be an ISO 8601 date");
     default:
       return Object.hasOwn(oddNumbers, inner)
         ? oddNumbers[inner]
         : refuse(at, `must be one of ${Object.keys(oddNumbers).join(", ")}`);
   }
+}
+
+/** Reads a date and time with its offset. Returns undefined for any other text. */
+export function parseIsoDate(text: string): Date | undefined {
+  const date = new Date(isoDate.test(text) && dayExists(text) ? text : NaN);
+  return Number.isNaN(date.getTime()) ? undefined : date;
 }
 
 // The code below streams newline-delimited JSON: one value per line, with blank lines skipped.

@@ -1,6 +1,8 @@
 /** Builds an OpenAPI 3.1 document, for the admin endpoint and the public gateway. */
 import type { JsonSchema } from "../../../core/mod.ts";
+import { resolve, variantsOf } from "./schema_variants.ts";
 
+const components = "#/components/schemas/";
 const text = { type: "string" };
 const problemSchema = {
   type: "object",
@@ -44,14 +46,28 @@ export class OpenApiDocument {
     this.#schemas = { ...schemas, "mycnet.problem": problemSchema };
   }
 
-  /** Registers a schema as a component, with its references rebased. Returns a reference to it. */
+  /**
+   * Registers a schema as a component, and returns a reference to it. Each part that it refers to
+   * becomes a component too, since generators of clients follow no reference into a schema.
+   */
   addSchema(name: string, schema: JsonSchema = {}): { $ref: string } {
     const key = name.replace(/[^\w.-]/g, "_");
-    const $ref = `#/components/schemas/${key}`;
-    this.#schemas[key] = JSON.parse(
-      JSON.stringify(schema).replaceAll('"$ref":"#', `"$ref":"${$ref}`),
-    );
-    return { $ref };
+    const keys = new Map([["#", key]]);
+    const replacer = (keyword: string, value: unknown): unknown => {
+      if (keyword === "$defs") return undefined;
+      if (keyword !== "$ref" || typeof value !== "string" || !value.startsWith("#")) return value;
+      return components + keys.getOrInsert(value, `${key}.${keys.size}`);
+    };
+    // The loop also visits the parts that the replacer adds.
+    for (const [pointer, partKey] of keys) {
+      this.#schemas[partKey] = JSON.parse(JSON.stringify(resolve(pointer, schema) ?? {}, replacer));
+    }
+    return { $ref: components + key };
+  }
+
+  /** Returns the alternatives of a schema of this document. See `variantsOf`. */
+  variantsOf(schema: JsonSchema): JsonSchema[] {
+    return variantsOf(schema, { components: { schemas: this.#schemas } });
   }
 
   /** Like {@linkcode addSchema}, but returns the `content` of a request or response. */

@@ -6,13 +6,14 @@ import {
   publishedService,
   type ServiceDescription,
 } from "../../../core/mod.ts";
+import { maxKeyBytes } from "../calls/idempotency_key.ts";
 import {
   anyProblem,
   failure,
   type OpenApiDocument,
   problemResponseOf,
 } from "./openapi_document.ts";
-import { fieldsOf, requiredOf, schemasOfField, variantsOf } from "./schema_variants.ts";
+import { fieldsOf, requiredOf, schemasOfField } from "./schema_variants.ts";
 
 const file = { "application/octet-stream": { schema: { type: "string", format: "binary" } } };
 const sessionKey = {
@@ -21,6 +22,19 @@ const sessionKey = {
   required: true,
   description: "The session's key: 1 to 256 bytes of UTF-8.",
   schema: { type: "string" },
+};
+const idempotencyKey = {
+  name: "idempotency-key",
+  in: "header",
+  description: "A repeat of the request with this key gets the first answer, and does not run " +
+    "again. An anonymous client's key must contain a random UUID.",
+  schema: { type: "string", minLength: 1, maxLength: maxKeyBytes },
+};
+const downloadHeaders = ["range", "if-range", "if-match", "if-none-match"]
+  .map((name) => ({ name, in: "header", schema: { type: "string" } }));
+const downloadResponses = {
+  206: { description: "The range that was asked for, if the method offers ranges.", content: file },
+  304: { description: "The file has the ETag of `if-none-match`." },
 };
 /** The HTTP status of a declared error that names none. */
 const defaultErrorStatus = 422;
@@ -52,7 +66,12 @@ export function addService(
         ...(givesFile && file),
       }
       : document.content(`${id}.output`, output);
-    const operation = (operationId: string, content: object, request: object): object => ({
+    const operation = (
+      operationId: string,
+      content: object,
+      request: object,
+      responses = {},
+    ): object => ({
       operationId,
       summary: `Calls ${name} (${kind}) of ${service.name}, version ${service.version}.`,
       tags: [`service ${service.name}`],
@@ -60,6 +79,7 @@ export function addService(
       ...request,
       responses: {
         200: { description: "The method's result.", content },
+        ...responses,
         ...errors,
         default: failure,
       },
@@ -70,20 +90,22 @@ export function addService(
         content: document.content(`${id}.upload`, uploadItem, "application/x-ndjson"),
       }
       : { required: isRequired(input), content: { "application/json": { schema: inputSchema } } };
+    const keys = [
+      ...service.session ? [sessionKey] : [],
+      ...kind === "unary" ? [idempotencyKey] : [],
+    ];
     const item: Record<string, object> = {
-      post: operation(id, answer, {
-        ...(service.session && { parameters: [sessionKey] }),
-        requestBody,
-      }),
+      post: operation(id, answer, { ...(keys.length > 0 && { parameters: keys }), requestBody }),
     };
-    const parameters = queryParameters(input, inputSchema.$ref);
+    const parameters = input ? queryParameters(document, inputSchema, isRequired(input)) : [];
     const httpMethods = httpMethodsOf(described);
     if (httpMethods.includes("PUT")) {
       const requestBody = { required: true, content: file };
       item.put = operation(`${id}.put`, answer, { parameters, requestBody });
     }
     if (httpMethods.includes("GET") && givesFile) {
-      item.get = operation(`${id}.get`, file, { parameters });
+      const request = { parameters: [...parameters, ...downloadHeaders] };
+      item.get = operation(`${id}.get`, file, request, downloadResponses);
     }
     document.paths[`/services/${service.name}/${name}`] = item;
   }
@@ -95,23 +117,47 @@ function isRequired(input: JsonSchema | undefined): boolean {
   return input.type !== "object" || "required" in input;
 }
 
-/** Describes an input that is in the query. @param $ref refers to its schema. */
-function queryParameters(input: JsonSchema | undefined, $ref: string): object[] {
-  if (input === undefined) return [];
-  const describe = (name: string, own: JsonSchema, required: boolean): object => {
-    const schema = JSON.parse(JSON.stringify(own).replaceAll('"$ref":"#', `"$ref":"${$ref}`));
-    const isJson = variantsOf(own, input).some(({ type }) => type === "object" || type === "array");
-    const form = isJson ? { content: { "application/json": { schema } } } : { schema };
+/** Describes an input that is in the query. */
+function queryParameters(
+  document: OpenApiDocument,
+  input: JsonSchema,
+  isInputRequired: boolean,
+): object[] {
+  const describe = (name: string, schema: JsonSchema, required: boolean): object => {
+    const plain = plainForm(document, schema);
+    const form = plain ? { schema: plain } : { content: { "application/json": { schema } } };
     return { name, in: "query", required, ...form };
   };
-  const objects = variantsOf(input, input).filter(fieldsOf);
-  if (objects.length === 0) return [describe("input", input, isRequired(input))];
+  const objects = document.variantsOf(input).filter(fieldsOf);
+  if (objects.length === 0) return [describe("input", input, isInputRequired)];
   const names = new Set(objects.flatMap((it) => Object.keys(fieldsOf(it)!)));
   return Array.from(names, (name) => {
     const schemas = schemasOfField(objects, name);
     const isAlwaysRequired = objects.every((it) => requiredOf(it).includes(name));
     return describe(name, schemas.length > 1 ? { anyOf: schemas } : schemas[0], isAlwaysRequired);
   });
+}
+
+/**
+ * Describes a parameter that is written without JSON: a date as ISO 8601, and a list of plain values
+ * by repeating the parameter. Returns undefined for any other object or list.
+ */
+function plainForm(
+  document: OpenApiDocument,
+  schema: JsonSchema,
+  isItem = false,
+): JsonSchema | undefined {
+  const variants = document.variantsOf(schema);
+  if (variants.every(({ type }) => type !== "object" && type !== "array")) return schema;
+  const forms = variants.map((variant) => {
+    if (variant.type === "object") return fieldsOf(variant)?.$date;
+    if (variant.type !== "array") return variant;
+    if (isItem || "prefixItems" in variant) return undefined;
+    const items = plainForm(document, Object(variant.items), true);
+    return items && { ...variant, items };
+  });
+  if (forms.includes(undefined)) return undefined;
+  return forms.length > 1 ? { anyOf: forms } : forms[0];
 }
 
 /** Returns a response for each status of the declared errors. The gateway may use that status too. */

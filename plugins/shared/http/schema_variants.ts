@@ -55,7 +55,7 @@ function intersect(a: JsonSchema, b: JsonSchema): JsonSchema {
 }
 
 /** Follows a JSON Pointer (RFC 6901). */
-function resolve($ref: string, root: JsonSchema): unknown {
+export function resolve($ref: string, root: JsonSchema): unknown {
   const steps = $ref.split("/").slice(1)
     .map((it) => it.replaceAll("~1", "/").replaceAll("~0", "~"));
   return steps.reduce<unknown>((part, step) => Object(part)[step], root);

@@ -6,8 +6,18 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 import { invalidFields } from "../../../shared/http/body.ts";
-import { type Encoding, fromJsonValue, parseJson } from "../../../shared/http/json_values.ts";
-import { fieldsOf, schemasOfField, variantsOf } from "../../../shared/http/schema_variants.ts";
+import {
+  type Encoding,
+  fromJsonValue,
+  parseIsoDate,
+  parseJson,
+} from "../../../shared/http/json_values.ts";
+import {
+  fieldsOf,
+  requiredOf,
+  schemasOfField,
+  variantsOf,
+} from "../../../shared/http/schema_variants.ts";
 
 /** Holds the whole input as JSON, for a client that does not know its schema. */
 const jsonParameter = "mycnet-input";
@@ -29,39 +39,52 @@ function parametersOf(url: string): Map<string, string[]> {
 }
 
 /** Unlike `URLSearchParams`, it refuses malformed UTF-8. */
-function decoded(field: string, values: readonly string[]): string {
-  if (values.length > 1) throw invalidFields([{ field, message: "must be given only once" }]);
+function decoded(field: string, text: string): string {
   try {
-    return decodeURIComponent(values[0].replaceAll("+", " "));
+    return decodeURIComponent(text.replaceAll("+", " "));
   } catch {
     throw invalidFields([{ field, message: "must be percent-encoded UTF-8" }]);
   }
 }
 
+function single(field: string, texts: readonly string[]): string {
+  if (texts.length > 1) throw invalidFields([{ field, message: "must be given only once" }]);
+  return texts[0];
+}
+
 /** Returns a query parameter. @throws `invalid_argument`. */
 export function parameter(url: string, field: string): string | undefined {
-  const values = parametersOf(url).get(field);
-  return values && decoded(field, values);
+  const texts = parametersOf(url).get(field);
+  return texts && decoded(field, single(field, texts));
 }
 
 /**
  * Returns the input in a query. An object has a parameter for each field, and any other input is the
- * parameter `input`. A string is written as it is, and any other value as JSON.
+ * parameter `input`. A string is written as it is, a date as ISO 8601, and a list by repeating its
+ * parameter. Any value but a string may be written as JSON.
  * @throws `invalid_argument`.
  */
 export function queryInput(url: string, method: MethodDescription, encoding: Encoding): unknown {
-  const texts = new Map(Array.from(parametersOf(url), ([name, it]) => [name, decoded(name, it)]));
+  const texts = new Map(
+    Array.from(parametersOf(url), ([name, all]) => [name, all.map((it) => decoded(name, it))]),
+  );
   const json = texts.get(jsonParameter);
   if (json !== undefined) {
     // Middleware that checks a field's parameter must not be bypassed.
     if (texts.size > 1) throw invalidFields([{ field: jsonParameter, message: "must be alone" }]);
-    return jsonOf(jsonParameter, json, encoding);
+    return jsonOf(jsonParameter, single(jsonParameter, json), encoding);
   }
   const root = method.input ?? method.approximate?.input ?? {};
-  const read = (name: string, schemas: readonly JsonSchema[]): unknown => {
-    const text = texts.get(name)!;
-    const variants = schemas.flatMap((it) => variantsOf(it, root));
-    return isString(text, variants) ? text : jsonOf(name, text, encoding);
+  const variantsIn = (schemas: readonly JsonSchema[]): JsonSchema[] =>
+    schemas.flatMap((it) => variantsOf(it, root));
+  const read = (name: string, variants: readonly JsonSchema[]): unknown => {
+    const given = texts.get(name)!;
+    const lists = variants.filter(isList);
+    if (lists.length === 0 || (given.length === 1 && isWholeValue(given[0], variants))) {
+      return valueOf(name, single(name, given), variants, encoding);
+    }
+    const items = variantsIn(lists.map((it) => Object(it.items)));
+    return given.map((text) => valueOf(name, text, items, encoding));
   };
   const variants = variantsOf(root, root);
   const objects = variants.filter(fieldsOf);
@@ -70,19 +93,60 @@ export function queryInput(url: string, method: MethodDescription, encoding: Enc
   if (isWhole) return read("input", variants);
   if (objects.length === 0) return undefined;
   const matching = objects.filter((it) => matchesConstants(it, texts));
-  const entries = texts.keys().map((name) => {
-    const schemas = schemasOfField(matching.length > 0 ? matching : objects, name);
+  const candidates = matching.length > 0 ? matching : objects;
+  const fieldVariants = (name: string) => variantsIn(schemasOfField(candidates, name));
+  // A list without items has no parameter.
+  const emptyLists = requiredOf(candidates[0])
+    .filter((name) => candidates.every((it) => requiredOf(it).includes(name)))
+    .filter((name) => !texts.has(name) && fieldVariants(name).some(isList))
+    .map((name) => [name, []]);
+  const entries = Array.from(texts, ([name, given]) => {
+    const variants = fieldVariants(name);
     // An unknown parameter, such as one that keeps a cache from answering, is left to the schema.
-    return [name, schemas.length > 0 ? read(name, schemas) : texts.get(name)] as const;
+    return [name, variants.length > 0 ? read(name, variants) : single(name, given)];
   });
-  return Object.fromEntries(entries);
+  return Object.fromEntries([...entries, ...emptyLists]);
 }
 
 /** True unless a parameter rules out this variant of a discriminated union. */
-function matchesConstants(variant: JsonSchema, texts: ReadonlyMap<string, string>): boolean {
+function matchesConstants(variant: JsonSchema, texts: ReadonlyMap<string, string[]>): boolean {
   return Object.entries(fieldsOf(variant)!).every(([name, field]) =>
-    !texts.has(name) || allowsConstant(field, texts.get(name)!)
+    !texts.has(name) || allowsConstant(field, texts.get(name)![0])
   );
+}
+
+/** A tuple is written as JSON. */
+function isList(variant: JsonSchema): boolean {
+  return variant.type === "array" && !("prefixItems" in variant);
+}
+
+/** True if the only parameter of a field that may be a list is its value, and not its one item. */
+function isWholeValue(text: string, variants: readonly JsonSchema[]): boolean {
+  const others = variants.filter((it) => !isList(it));
+  const written = jsonTypeOf(text);
+  if (written === "array") return true;
+  return others.some((it) => it.type !== "null" || written === "null");
+}
+
+/** Returns the value that one parameter stands for. */
+function valueOf(
+  field: string,
+  text: string,
+  variants: readonly JsonSchema[],
+  encoding: Encoding,
+): unknown {
+  if (variants.some((it) => surelyTakes(it, text))) return text;
+  const takesDate = variants.some((it) => it.title === "$date");
+  // A day without a time starts at midnight UTC.
+  const date = takesDate && parseIsoDate(text.includes("T") ? text : `${text}T00:00:00Z`);
+  if (date) return date;
+  if (isString(text, variants)) return text;
+  if (takesDate && jsonTypeOf(text) === undefined) {
+    const message = "must be an ISO 8601 date, such as 2026-01-31 or 2026-01-31T09:30:00Z; " +
+      'write an offset\'s "+" as %2B';
+    throw invalidFields([{ field, message }]);
+  }
+  return jsonOf(field, text, encoding);
 }
 
 /** True if a schema lists no values, or one that is written as `text`. */
@@ -91,13 +155,19 @@ function allowsConstant(schema: JsonSchema, text: string): boolean {
   return !Array.isArray(values) || values.some((it) => String(it) === text);
 }
 
-/** True if a parameter is a string as it is written, rather than JSON. */
+function typesOf(variant: JsonSchema): unknown[] {
+  return [variant.type].flat();
+}
+
+/** True if a variant takes a text as a string, whatever else it could mean. */
+function surelyTakes(variant: JsonSchema, text: string): boolean {
+  return typesOf(variant).includes("string") && variant.pattern === undefined &&
+    variant.format === undefined && allowsConstant(variant, text);
+}
+
+/** True if a parameter that no variant surely takes is a string as it is written, rather than JSON. */
 function isString(text: string, variants: readonly JsonSchema[]): boolean {
-  const typesOf = (variant: JsonSchema): unknown[] => [variant.type].flat();
   const strings = variants.filter((it) => typesOf(it).includes("string"));
-  const surelyTakesText = (it: JsonSchema): boolean =>
-    it.pattern === undefined && it.format === undefined && allowsConstant(it, text);
-  if (strings.some(surelyTakesText)) return true;
   const types = variants.flatMap(typesOf).map((it) => it === "integer" ? "number" : it);
   const written = jsonTypeOf(text);
   // A variant without a type takes any value, or one that JSON lacks.

@@ -37,6 +37,7 @@ export function withRecordWatch(service: ServiceDescription): ServiceDescription
       kind: "stream",
       idempotent: true,
       endless: true,
+      optionalOutput: true,
       ...(get.output && { streamItem: get.output }),
       ...(get.approximate?.output && { approximate: { streamItem: get.approximate.output } }),
     };

@@ -42,12 +42,13 @@ const listBytes = 48;
 const whole = cachedForm((service) => service);
 /** Keeps the schemas that gateways publish, and those that a deploy of sessions compares. */
 const withExactSchemas = cachedForm(({ errors: _errors, ...service }) => {
-  if (service.session) return service;
-  return { ...service, methods: service.methods.map(({ approximate: _, ...exact }) => exact) };
+  const methods = service.methods.map(({ documented: _, ...compared }) => compared);
+  if (service.session) return { ...service, methods };
+  return { ...service, methods: methods.map(({ approximate: _, ...exact }) => exact) };
 });
 const withoutSchemas = cachedForm(({ errors: _errors, ...service }) => ({
   ...service,
-  methods: service.methods.map((method) => {
+  methods: service.methods.map(({ documented: _, ...method }) => {
     const { input: _a, output: _b, uploadItem: _c, streamItem: _d, approximate: _e, ...rest } =
       method;
     return rest;

@@ -32,6 +32,7 @@ import type { AddAnswer } from "../state/adding.ts";
 import { jobLabel } from "../state/place.ts";
 import { arrivalMs, jobStates, noSuchJob } from "../requests/wire.ts";
 import { parseResult } from "./client.ts";
+import { withJobSchemas } from "./documented_methods.ts";
 import { findJob } from "./watch.ts";
 
 /** The longest time for which a call of `result` waits before it answers `pending`, in ms. */
@@ -161,7 +162,7 @@ export class PublishedQueues {
     const stopping = anySignal(this.#draining, disposed);
     const { definition } = queue;
     const adder = new Adder(this.#connection, definition.name, settingsOf(definition));
-    return this.#services.serve(serviceOf(queue.definition), {
+    return this.#services.serve(withJobSchemas(serviceOf(definition), definition), {
       add: (request, context) =>
         this.#addJob(definition, adder, request, context).catch(rethrowToCaller),
       result: ({ id }, context) => outcomeOf(queue.client, id, context, stopping),

@@ -45,7 +45,7 @@ import { checkWholeShardKey, rowGroupOf, shardsOf } from "../state/shard_keys.ts
 import { authorizeRuns, type AuthorizingVersion, visibleState } from "./authorization.ts";
 import { authorizeMessage, type Call } from "./call.ts";
 import { Deliveries, type StageContext } from "./deliveries.ts";
-import { gatewayMethods } from "./gateway_methods.ts";
+import { documentedMethods, gatewayMethods } from "./gateway_methods.ts";
 import { repairRuns } from "./repair.ts";
 import {
   prefetchRun,
@@ -232,7 +232,8 @@ export class HostedWorkflow implements WorkflowContext {
     const workflowMethods = gatewayMethods(definitions);
     const type = this.parts.connection.clientOf(this.name).type;
     const session = { ...type.session, shards: this.shardCount };
-    return { ...type, session, workflowMethods } as PlacedType;
+    const documented = documentedMethods(type, definitions);
+    return { ...type, session, workflowMethods, documented } as PlacedType;
   }
 
   #versionsChanged(): void {
