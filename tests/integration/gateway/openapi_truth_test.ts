@@ -102,7 +102,7 @@ Deno.test("the document fits what tables, workflows and queues take and give", a
     ["emails.add", { input: desk, id: "a" }, 200],
     ["emails.result", { id: 1 }, 400],
     ["emails.result", { id: "a" }, 200],
-  ];
+  ] as const;
   for (const [name, input, status] of requests) {
     const body = JSON.stringify(input);
     const response = await fetch(`${it.address}/services/${name.replace(".", "/")}?key=k`, {
@@ -129,7 +129,7 @@ Deno.test("the document fits what tables, workflows and queues take and give", a
     }],
     ["emails.result.output", { state: "pending" }, { state: "completed", result: 1 }],
     ["emails.watch.item", { state: "completed" }, { state: "completed", result: 1 }],
-  ];
+  ] as const;
   for (const [name, possible, impossible] of answers) {
     assert.deepEqual([it.fits(name, possible), it.fits(name, impossible)], [true, false], name);
   }
