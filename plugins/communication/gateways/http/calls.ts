@@ -411,25 +411,18 @@ export class HttpCalls implements AsyncDisposable {
       const isSession = description.session === true;
       format.statuses = description.httpStatuses;
       const streaming = method.kind === "stream" || method.kind === "duplex";
-      if (request.method !== "POST" && !httpMethodsOf(method, isSession).includes(request.method)) {
-        call.finish();
-        return notAllowed(httpMethodsOf(method, isSession).join(", "));
-      }
-      if (!headers.leaseId) checkTransport(request, call.isOverSocket, subject, method);
-      describeCall(call, method);
-      const refusal = call.uploads && uploadRefusal(request);
-      if (refusal) {
+      const refusal = refusalOf(request, method, isSession);
+      if (refusal !== undefined) {
         call.finish();
         return refusal;
       }
+      if (!headers.leaseId) checkTransport(request, call.isOverSocket, subject, method);
       // A session's client sends a key with each call. A stream has no result to come back for.
       if (key !== undefined && isSession && streaming) call.follow(request.signal);
       const target = { method, isSession, maxBytes: this.#maxBodyBytes, signal: call.signal };
-      const { input, upload } = await call.atMost(
-        Math.min(left(), inputMs),
-        `${subject}: timed out reading the request body`,
-        readInput(request, headers, target, this.#host),
-      );
+      const reading = readInput(request, headers, target, this.#host);
+      const late = `${subject}: timed out reading the request body`;
+      const { input, upload } = await call.atMost(Math.min(left(), inputMs), late, reading);
       if (headers.leaseId) return this.#renewLease(request, headers, caller, input, call);
       all.signal = call.signal;
       all.headers = request.headers;
@@ -438,9 +431,9 @@ export class HttpCalls implements AsyncDisposable {
       if (timeout !== undefined) all.timeout = left();
       if (upload !== undefined) all.upload = upload;
       if (isSession) all.key = sessionKey(request, service);
-      if (key !== undefined) all.idempotencyKey = clientKey(caller.name, key);
-      if (key !== undefined && isAutomaticKey(key)) all.isKeyAutomatic = true;
+      if (key !== undefined) scopeKey(all, caller.name, key);
       const sent = isSession && streaming ? subscribeInput(request, input) : input;
+      describeCall(call, method);
       if (isLightStream(method, headers, input)) this.#inFlight.countAsStream(call);
       const terms = offeredLease(request, headers, caller, method, input);
       if (method.kind !== "unary") this.#keepWhileAllowed(call, caller, description, name, terms);
@@ -577,6 +570,24 @@ function authorizationOf(
     isStrict: requiresAuthorize(settings, service, method) || undefined,
     recheckMs: settings.recheckInterval || undefined,
   };
+}
+
+/** Returns the response for a request whose HTTP method or headers do not suit the method. */
+function refusalOf(
+  request: Request,
+  method: MethodDescription,
+  isSession: boolean,
+): Response | undefined {
+  if (request.method !== "POST" && !httpMethodsOf(method, isSession).includes(request.method)) {
+    return notAllowed(httpMethodsOf(method, isSession).join(", "));
+  }
+  if (method.kind === "upload" || method.kind === "duplex") return uploadRefusal(request);
+}
+
+/** Replaces a client's idempotency key by the one that the cluster sees. */
+function scopeKey(options: MutableOptions, client: string, key: string): void {
+  options.idempotencyKey = clientKey(client, key);
+  if (isAutomaticKey(key)) options.isKeyAutomatic = true;
 }
 
 /** Tells a call what its method's declaration means for it. */

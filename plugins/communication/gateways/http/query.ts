@@ -81,10 +81,10 @@ export function queryInput(url: string, method: MethodDescription, encoding: Enc
     const given = texts.get(name)!;
     const lists = variants.filter(isList);
     if (lists.length === 0 || (given.length === 1 && isWholeValue(given[0], variants))) {
-      return valueOf(name, single(name, given), variants, encoding);
+      return readValue(name, single(name, given), variants, encoding);
     }
     const items = variantsIn(lists.map((it) => Object(it.items)));
-    return given.map((text) => valueOf(name, text, items, encoding));
+    return given.map((text) => readValue(name, text, items, encoding));
   };
   const variants = variantsOf(root, root);
   const objects = variants.filter(fieldsOf);
@@ -129,7 +129,7 @@ function isWholeValue(text: string, variants: readonly JsonSchema[]): boolean {
 }
 
 /** Returns the value that one parameter stands for. */
-function valueOf(
+function readValue(
   field: string,
   text: string,
   variants: readonly JsonSchema[],
