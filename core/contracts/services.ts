@@ -58,7 +58,7 @@ export interface MethodDescription {
   };
   /** True if the response or an item may be undefined, which JSON Schema cannot say. */
   readonly optionalOutput?: boolean;
-  /** The schemas that gateways publish in place of the others, in the form of `approximate`. */
+  /** The schemas that gateways publish and route by, in the form of `approximate`. */
   readonly documented?: {
     readonly input?: JsonSchema | undefined;
     readonly output?: JsonSchema | undefined;

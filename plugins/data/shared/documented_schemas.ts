@@ -1,6 +1,6 @@
 /**
- * Builds the schemas that gateways publish for workflows and queues. Their methods declare a job's or
- * a run's values as unknown, since routing must not compare them.
+ * Builds the schemas that gateways publish for workflows and queues. Their methods take a job's or
+ * a run's values as unknown. A call by name is routed by the fields that these schemas declare.
  */
 import {
   acceptsUndefined,

@@ -22,6 +22,9 @@ import type { Shape, Variant } from "./shape.ts";
  */
 export type SentFields = string;
 
+/** The fields of an operator, who has no schema, and means each field that the value has. */
+export const allFields: SentFields = "*";
+
 /** The size limit of {@linkcode SentFields}. Those of a start and a signal fit in a call's metadata. */
 export const maxSentFieldsBytes = 3000;
 /** Bounds the stack on a value that contains itself. */
@@ -64,15 +67,6 @@ export function sentFieldsOf(
   return joinLabels(declared);
 }
 
-/** Returns the fields of a sender without a schema: those that any of some shapes declares. */
-export function fieldsDeclaredIn(shapes: readonly Shape[], value: unknown): SentFields | undefined {
-  const declared = new Set<string>();
-  visitFields(value, shapes, [], (parents, name, isDeclared) => {
-    if (isDeclared) declared.add(labelOf(parents, name));
-  });
-  return joinLabels(declared);
-}
-
 /** Returns the fields of two values together. */
 export function mergeSentFields(
   first: SentFields | undefined,
@@ -92,7 +86,7 @@ export function lostFieldReason(
   let lost: FieldPath | undefined;
   visitFields(value, [shapeOf(schema, "input")], [], (parents, name, isDeclared) => {
     if (isDeclared || lost !== undefined) return;
-    if (!`,${sent},`.includes(`,${labelOf(parents, name)},`)) return;
+    if (sent !== allFields && !`,${sent},`.includes(`,${labelOf(parents, name)},`)) return;
     const path = [...parents, name];
     if (!retiredIn(method, retiredFields)(path)) lost = path;
   });

@@ -255,9 +255,7 @@ export class CallsByName {
       : this.#target(service, method, version, least, kind, idempotent, timeoutMs, needsAuthorize);
     const isWorkflow = offers.some((it) => it.workflow);
     target.isLongPoll = isLongPoll(service, method, isWorkflow);
-    // A run has a version of its own, whose schemas the directory does not have.
-    const isCompared = target.isCounted && !isWorkflow;
-    if (isCompared) target.fields = this.#fieldsOf(target);
+    if (target.isCounted) target.fields = this.#fieldsOf(target);
     return target;
   }
 

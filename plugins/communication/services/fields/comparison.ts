@@ -151,7 +151,9 @@ export class CallerFields {
   }
 }
 
+/** A queue or a workflow declares a job's or a run's values only in `documented`. */
 function schemaOf(method: MethodDescription, part: Part): JsonSchema | undefined {
+  if (part === "input" && method.documented?.input !== undefined) return method.documented.input;
   return method[part] ?? method.approximate?.[part];
 }
 

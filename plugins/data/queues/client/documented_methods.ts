@@ -1,4 +1,4 @@
-/** Describes the methods of a published queue with the schemas of its jobs, for OpenAPI. */
+/** Describes the methods of a published queue with the schemas of its jobs. */
 import {
   approximateSchema,
   type DocumentedMethods,

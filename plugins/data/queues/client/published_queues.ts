@@ -54,6 +54,7 @@ function serviceOf({ name, queue }: QueueDefinition) {
   const job = z.strictObject({ id: z.custom<string>((it) => typeof it === "string") });
   return defineService(name, {
     version: queue.version,
+    ...queue.retiredFields && { retiredFields: queue.retiredFields },
     methods: {
       add: {
         // The queue checks the job's input. Without a JSON Schema, only the newest version gets it.

@@ -67,6 +67,11 @@ export function mustStoreCallUnparsed(call: Call, version: number): boolean {
   return !isMoving;
 }
 
+/** Returns the options of the versions that this node hosts. */
+export function hostedVersions({ runs: { workflow } }: RunRef): WorkflowDefinition["workflow"][] {
+  return Array.from(workflow.versions.values(), (it) => it.definition.workflow);
+}
+
 /**
  * Returns a hosted version. @throws an error on which the caller retries, if this node lacks it.
  */

@@ -23,7 +23,7 @@ export function gatewayMethods(versions: readonly WorkflowDefinition[]): string[
   return [...methods];
 }
 
-/** Describes those methods with the schemas of the hosted versions, for OpenAPI. */
+/** Describes those methods with the schemas of the hosted versions. */
 export function documentedMethods(
   { methods }: ServiceDefinition,
   versions: readonly WorkflowDefinition[],
@@ -61,6 +61,17 @@ export function documentedMethods(
     getStatus: answer("getStatus", { status }),
     subscribe: { streamItem: withFields(event, { value: update }) },
   };
+}
+
+/** Returns the retired fields of the hosted versions. In a request, a signal is the field `value`. */
+export function retiredFieldsOf(versions: readonly WorkflowDefinition[]): string[] {
+  return versions.flatMap(({ workflow: { retiredFields = [], signals = {} } }) =>
+    retiredFields.flatMap((path) => {
+      const [first, ...rest] = path.split(".");
+      const isOfSignal = rest.length > 0 && Object.hasOwn(signals, first);
+      return isOfSignal ? [path, ["value", ...rest].join(".")] : [path];
+    })
+  );
 }
 
 /** Describes a `RunUpdate`. */

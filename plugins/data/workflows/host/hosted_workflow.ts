@@ -45,7 +45,7 @@ import { checkWholeShardKey, rowGroupOf, shardsOf } from "../state/shard_keys.ts
 import { authorizeRuns, type AuthorizingVersion, visibleState } from "./authorization.ts";
 import { authorizeMessage, type Call } from "./call.ts";
 import { Deliveries, type StageContext } from "./deliveries.ts";
-import { documentedMethods, gatewayMethods } from "./gateway_methods.ts";
+import { documentedMethods, gatewayMethods, retiredFieldsOf } from "./gateway_methods.ts";
 import { repairRuns } from "./repair.ts";
 import {
   prefetchRun,
@@ -233,7 +233,8 @@ export class HostedWorkflow implements WorkflowContext {
     const type = this.parts.connection.clientOf(this.name).type;
     const session = { ...type.session, shards: this.shardCount };
     const documented = documentedMethods(type, definitions);
-    return { ...type, session, workflowMethods, documented } as PlacedType;
+    const retiredFields = retiredFieldsOf(definitions);
+    return { ...type, session, workflowMethods, documented, retiredFields } as PlacedType;
   }
 
   #versionsChanged(): void {

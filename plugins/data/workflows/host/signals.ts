@@ -23,6 +23,7 @@ import { longPollMs, type ReplyAnswer, type SignalRequest } from "../requests/wi
 import {
   type Call,
   definitionWithSignal,
+  hostedVersions,
   labelOf,
   mustStoreCallUnparsed,
   requireRun,
@@ -81,7 +82,8 @@ function acceptedSignal(call: Call, run: RunRecord, request: SignalRequest): Sto
     name,
   );
   const reader = signalReader(definition, name);
-  const stored = acceptedValue(reader, value, fields);
+  const schemas = hostedVersions(call).flatMap((it) => it.signals?.[name] ?? []);
+  const stored = acceptedValue(reader, value, fields, schemas);
   if (wantsReply) checkHasReply(definition, name);
   return stored;
 }

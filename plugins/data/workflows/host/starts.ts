@@ -15,7 +15,14 @@ import {
   unparsedValue,
 } from "../state/sent_values.ts";
 import { checkRunId, hashOf } from "../state/values.ts";
-import { type Call, definitionOf, labelOf, mustStoreCallUnparsed, type RunRef } from "./call.ts";
+import {
+  type Call,
+  definitionOf,
+  hostedVersions,
+  labelOf,
+  mustStoreCallUnparsed,
+  type RunRef,
+} from "./call.ts";
 import { newestVersion } from "./shard_runs.ts";
 
 /** Who has started a run, and how. */
@@ -57,7 +64,8 @@ export function newRun(call: Call, request: StartRequest, origin: Origin): RunRe
     return newRunRecord(call, request.version, input, origin);
   }
   const definition = startingVersion(call, request.version);
-  const input = acceptedValue(inputReader(definition), request.input, fields);
+  const schemas = hostedVersions(call).map((it) => it.input);
+  const input = acceptedValue(inputReader(definition), request.input, fields, schemas);
   return newRunRecord(call, definition.workflow.version, input, origin);
 }
 

@@ -13,6 +13,7 @@ import {
 } from "../../../../core/mod.ts";
 import { storedWorkId } from "../../../shared/calls/stored_work.ts";
 import {
+  allFields,
   maxSentFieldsBytes,
   type SentFields,
   sentFieldsOf,
@@ -41,6 +42,9 @@ export function fieldMetadata(
     ...source && { [sourceKey]: source },
   };
 }
+
+/** The metadata of an operator's signal. */
+export const operatorMetadata: Record<string, string> = { [keys.signal]: allFields };
 
 /** Returns the id of the stored work that has sent a start. */
 export function sourceOfCall(

@@ -17,10 +17,17 @@
  * | `acceptedValue` | as `waitingValue`, or else parsed. An invalid one throws either way |
  */
 import { decode } from "@mycnet/protocols/codec";
-import { textOf, type WorkflowDefinition } from "../../../../core/mod.ts";
 import {
+  type AnySchema,
+  CallError,
+  textOf,
+  type WorkflowDefinition,
+} from "../../../../core/mod.ts";
+import {
+  allFields,
   type FieldReader,
   lostFieldReason,
+  mergeSentFields,
   type SentFields,
   sentFieldsOf,
 } from "../../../shared/fields/sent_fields.ts";
@@ -79,14 +86,27 @@ export function unparsedValue(
   return { bytes: encodeValue(value, () => label), fields, isUnparsed: true };
 }
 
-/** Returns the stored form of a value whose sender waits for the answer. @throws as `parsedValue`. */
+/**
+ * Returns the stored form of a value whose sender waits for the answer. @throws as `parsedValue`.
+ *
+ * A gateway's client and an operator have no schema. Such a value cannot wait for other code, since
+ * nothing has checked its further fields, and a typing error would block the run. It is refused.
+ * @param schemas those of all hosted versions, whose fields a gateway's client declares.
+ */
 export function acceptedValue(
   reader: ValueReader,
   value: unknown,
   fields: SentFields | undefined,
+  schemas: readonly AnySchema[],
 ): StoredValue {
   const parsed = parsedValue(reader, value);
-  return waitingValue(reader, value, fields) ?? parsed;
+  const hasSchema = fields !== undefined && fields !== allFields;
+  if (hasSchema) return waitingValue(reader, value, fields) ?? parsed;
+  const declared = fields ??
+    schemas.map((it) => sentFieldsOf(it, value)).reduce(mergeSentFields, undefined);
+  const reason = lostFieldReason(reader, value, declared);
+  if (reason === undefined) return parsed;
+  throw new CallError("invalid_argument", `${reader.label} was refused: ${reason}`);
 }
 
 /** Returns the parsed form of a stored value, or the reason why its run must wait for other code. */
