@@ -473,6 +473,8 @@ export const peerDown: Topic<
     readonly left: boolean;
     /** True if the link was idle, its relay has handed over, or this node is stopping. */
     readonly stillRuns?: boolean;
+    /** True if a link is still open, and has only stopped answering. */
+    readonly isSilent?: boolean;
   }
 > = topic("peers.peer_down");
 /** Emitted when links to a peer move to another path. `from` and `to` are remote addresses. */

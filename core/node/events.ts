@@ -31,7 +31,8 @@ import {
 /**
  * An event from `node.events()`. `at` is wall-clock time in milliseconds.
  *
- * Events about nodes come from gossip, or from links if either node does not gossip. Only links
+ * Events about nodes come from gossip, or from links if either node does not gossip. A node whose
+ * link is silent is suspected, and has failed once that link has ended. Only links
  * carry a node's generation, so it is 0 in events from gossip. Gossip members that are not mycnet
  * nodes are not reported.
  */
@@ -105,6 +106,8 @@ const maxFailed = 10_000;
 class Presence {
   readonly #there = new Set<string>();
   readonly #failed = new Set<string>();
+  /** The nodes whose links are open, but silent. */
+  readonly #silent = new Set<string>();
   readonly #emit: (event: NodeStateEvent) => void;
 
   constructor(emit: (event: NodeStateEvent) => void) {
@@ -112,6 +115,7 @@ class Presence {
   }
 
   came(node: NodeDescription): void {
+    if (this.#silent.has(node.id)) return this.recovered(node);
     if (this.#there.has(node.id)) return;
     this.#there.add(node.id);
     this.#emit({ type: this.#failed.delete(node.id) ? "node_recovered" : "node_joined", node });
@@ -121,11 +125,22 @@ class Presence {
   recovered(node: NodeDescription): void {
     this.#there.add(node.id);
     this.#failed.delete(node.id);
+    this.#silent.delete(node.id);
     this.#emit({ type: "node_recovered", node });
+  }
+
+  fellSilent(node: NodeDescription): void {
+    this.#silent.add(node.id);
+    this.#emit({ type: "node_suspected", node });
+  }
+
+  isSilent(id: string): boolean {
+    return this.#silent.has(id);
   }
 
   went(node: NodeDescription, reason: string, left: boolean): void {
     this.#there.delete(node.id);
+    this.#silent.delete(node.id);
     this.#failed.delete(node.id);
     if (!left) {
       this.#failed.add(node.id);
@@ -151,8 +166,10 @@ function translate(
   undo.use(host.on(peerUp, (node) => {
     if (stateOf(node.id) === undefined) presence.came(node);
   }));
-  undo.use(host.on(peerDown, ({ peer, reason, left, stillRuns }) => {
-    if (!stillRuns && stateOf(peer.id) === undefined) presence.went(peer, reason, left);
+  undo.use(host.on(peerDown, ({ peer, reason, left, stillRuns, isSilent }) => {
+    if (stillRuns || stateOf(peer.id) !== undefined) return;
+    if (isSilent) presence.fellSilent(peer);
+    else presence.went(peer, reason, left);
   }));
   undo.use(host.on(memberEvent, ({ type, member }) => {
     if (member.node === undefined) return;
@@ -173,6 +190,8 @@ function translate(
   }));
   undo.use(host.on(linkDown, ({ link, reason }) => {
     emit({ at: at(), type: "link_down", link: link.id, node: link.peer.id, reason });
+    const hasFailed = presence.isSilent(link.peer.id) && stateOf(link.peer.id) === undefined;
+    if (hasFailed) presence.went(link.peer, reason, false);
   }));
   undo.use(host.on(linkRefused, (refusal) => emit({ at: at(), type: "link_refused", ...refusal })));
   undo.use(host.on(quorumChanged, ({ reached, missing }) => {

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { peerDown, peerHealth, peerUp } from "../contracts/peers.ts";
+import { linkDown, peerDown, peerHealth, peerUp } from "../contracts/peers.ts";
 import { createHost } from "../kernel/real_host.ts";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import { type NodeEvent, NodeEvents } from "./events.ts";
@@ -30,6 +30,22 @@ Deno.test("a peer that failed and returns is told as recovered, one that left as
     "node_left",
     "node_joined",
   ]);
+});
+
+Deno.test("a peer whose link is silent has failed only when that link ends", async () => {
+  const host = createHost();
+  using events = new NodeEvents(host);
+  const seen = events.subscribe();
+  const silence = { peer: node("a"), reason: "silent", left: false, isSilent: true };
+  host.emit(peerUp, node("a"));
+  host.emit(peerDown, silence);
+  host.emit(peerUp, node("a"));
+  host.emit(peerDown, silence);
+  host.emit(linkDown, { link: { id: "1", peer: node("a") }, reason: "nothing was received" });
+  const expected = ["joined", "suspected", "recovered", "suspected"].map((it) => `node_${it}`);
+  for (const type of [...expected, "link_down", "node_failed"]) {
+    assert.equal((await seen.next()).value!.type, type);
+  }
 });
 
 Deno.test("a node that answers badly is told of, with the reason, and one that is well again", async () => {

@@ -70,6 +70,16 @@ const specs = {
     value: "HOST:PORT",
     description: "The address at which other nodes reach this one, if it is behind NAT.",
   },
+  datacenter: {
+    type: "string",
+    value: "NAME",
+    description: "The machine's datacenter, which is written to node.datacenter.",
+  },
+  rack: {
+    type: "string",
+    value: "NAME",
+    description: "The machine's rack, which is written to node.rack.",
+  },
   service: {
     type: "boolean",
     description: "Write a systemd unit that runs the node. A node that exists needs no token.",
@@ -250,12 +260,12 @@ async function joinCluster(
   return { node: grant, reached, settings, policy };
 }
 
-/** Writes the node's settings. A file that several nodes share gets only the policy. */
+/** Writes the node's settings. A file that several nodes share gets only what holds for all. */
 async function writeSettings(
   file: EditableConfig,
   { node: { id }, settings, policy, isAlone }: LocalNode,
   stateDir: string,
-  { runtime }: Context,
+  { runtime, options }: Context,
 ): Promise<void> {
   const folder = dirname(file.path);
   const isNamed = file.value !== undefined && (declaredNode(file.value).id ?? id) === id;
@@ -266,7 +276,12 @@ async function writeSettings(
       : [["node.stateDir", relative(folder, stateDir)] as const]),
     ...settings,
   ];
-  const all = [...isAlone ? own : [], ...policy ? [["plugins.policy", policy] as const] : []];
+  const shared = Object.entries({
+    "node.datacenter": options.datacenter,
+    "node.rack": options.rack,
+    "plugins.policy": policy,
+  }).filter(([, value]) => value !== undefined);
+  const all = [...isAlone ? own : [], ...shared];
   if (!isAlone && all.length === 0) return;
   const before = file.text ?? "";
   const after = withSettings(
@@ -422,6 +437,11 @@ async function run(context: Context): Promise<number> {
       "usage",
       `--id ${options.id}: expected 1 to 63 characters of a-z 0-9 . _ -`,
     );
+  }
+  for (const label of ["datacenter", "rack"] as const) {
+    const { length } = options[label] ?? "none";
+    if (length > 0 && length <= 63) continue;
+    throw new MycnetError("usage", `--${label}: expected a name of 1 to 63 characters`);
   }
   if (options.advertise !== undefined) advertisedHost(options.advertise);
   if (module !== undefined) refuseSecondApp(module, runtime.app);

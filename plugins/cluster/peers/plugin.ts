@@ -36,6 +36,7 @@ import {
   type Scope,
   settings,
   settingsChanged,
+  store,
   textOf,
   type Transport,
   transport,
@@ -52,6 +53,7 @@ import { renewalChecks } from "../../shared/certificates/renewed.ts";
 import { activeAuthenticators } from "./connections.ts";
 import { Announcer, follow } from "./discovery.ts";
 import { healthGauges, networkFamilies, releaseFamily, slowdownFamily } from "./metrics.ts";
+import { KnownNodes } from "./known_nodes.ts";
 import { LastAddresses } from "./last_addresses.ts";
 import { NodePeers } from "./peers.ts";
 import { warnOfUnknownTransports } from "./transport_choice.ts";
@@ -80,6 +82,7 @@ const plugin: Plugin<Peers> = definePlugin({
     faults: live(networkFault),
     insecure: live(insecureTransports),
     hosting: live(dataHosting),
+    stores: live(store),
   },
   config: peersConfig.meta({
     "x-remote": [
@@ -227,7 +230,11 @@ const plugin: Plugin<Peers> = definePlugin({
           },
         };
       }));
-      if (self.type === "hyphae") scope.own(new Uplinks(host, node, () => config.uplinks.count));
+      if (self.type === "hyphae") {
+        scope.own(new Uplinks(host, node, () => config.uplinks.count));
+        const setup = { host, peers: node, datacenter: settings.datacenter };
+        scope.own(scope.needs.stores.each((store) => new KnownNodes({ ...setup, store })));
+      }
       if (!config.uplinks.required || !isBooting) return node;
       return firstLink(host, node, settings.connectionTimeoutMs, () => node.health().reason)
         .then(() => node);

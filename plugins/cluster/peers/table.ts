@@ -379,7 +379,9 @@ export class PeerTable implements Disposable {
     } else {
       this.#log.say("info", "Node disconnected.", { node, state: peer.state, reason });
       const left = peer.state === "left";
-      host.emit(peerDown, { peer: peer.description, reason, left, ...stillRuns && { stillRuns } });
+      const isSilent = peer.state === "suspect";
+      const details = { ...stillRuns && { stillRuns }, ...isSilent && { isSilent } };
+      host.emit(peerDown, { peer: peer.description, reason, left, ...details });
       unusable(peer.id);
     }
   }

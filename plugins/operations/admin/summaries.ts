@@ -56,6 +56,9 @@ export interface EndpointView extends NodeView {
   introduced(id: string): Promise<void>;
 }
 
+/** The most nodes that the report of a partition names. */
+const maxNamedNodes = 10;
+
 /** The health of the network as this node sees it. */
 export interface NetworkHealth {
   /**
@@ -93,6 +96,29 @@ function problemOf({ state, health, vitals }: PeerInfo): string {
   return vitals?.reason === undefined ? health : `${health}, ${vitals.reason}`;
 }
 
+/**
+ * Returns the nodes on the other side of a partition: those out of reach, if they include a whole
+ * datacenter or half of the full nodes. They may be down as well, but that is less likely.
+ */
+function partitionedOff(self: Settings, peers: readonly PeerInfo[]): PeerInfo[] {
+  const servers = peers.filter((it) => it.type !== "hyphae");
+  const lost = servers.filter((it) => it.state === "dead" || it.state === "suspect");
+  if (lost.length < 2) return [];
+  const fullNodesIn = (nodes: readonly Pick<PeerInfo, "type">[]): number =>
+    nodes.filter((it) => it.type === "sclerotia").length;
+  const lacksMajority = 2 * fullNodesIn(lost) >= Math.max(1, fullNodesIn([self, ...servers]));
+  const reached = [self, ...servers.filter((it) => !lost.includes(it))].map((it) => it.datacenter);
+  const lacksDatacenter = lost.some((it) => it.datacenter && !reached.includes(it.datacenter));
+  return lacksMajority || lacksDatacenter ? lost : [];
+}
+
+function describePartition(lost: readonly PeerInfo[]): string {
+  const ids = lost.map((it) => it.id).sort();
+  const names = ids.slice(0, maxNamedNodes).join(", ") + (ids.length > maxNamedNodes ? ", …" : "");
+  return `the network seems partitioned: ${ids.length} nodes are out of reach (${names}), and may ` +
+    "still be running; check them and the network before you change a setting or remove a node";
+}
+
 /** Lists the service problems that live nodes report about themselves. */
 function serviceProblems({ services }: NodeView, nodes: readonly PeerInfo[]): string[] {
   const isThere = (id: string) => nodes.some((it) => it.id === id && it.state === "alive");
@@ -121,18 +147,22 @@ export function networkHealth(view: NodeView, cluster?: ClusterView): NetworkHea
   const members: Record<HealthStatus, number> = { healthy: 0, degraded: 0, unhealthy: 0 };
   members[own.status]++;
   for (const peer of list) members[reported.statusOf(peer)]++;
+  const cutOff = partitionedOff(settings, list);
+  const partition = cutOff.length > 0 ? [describePartition(cutOff)] : [];
+  const failing = list.filter((it) => isFailing(it) && !cutOff.includes(it));
   const troubles = [
-    ...list.filter(isFailing).map((peer) => `${peer.id}: ${problemOf(peer)}`),
+    ...failing.map((peer) => `${peer.id}: ${problemOf(peer)}`),
     ...list.flatMap((peer) => reportedProblem(peer, reported) ?? []),
     ...serviceProblems(view, list),
   ];
   const refusing = nodesInOutage(cluster).filter((id) => id !== settings.id);
   if (Object.values(own.reports).some(refusesWrites)) refusing.unshift(settings.id);
-  const usual = own.status === "healthy" && troubles.length > 0 ? "degraded" : own.status;
+  const reasons = [...partition, ...own.reasons, ...troubles];
+  const usual = own.status === "healthy" && reasons.length > 0 ? "degraded" : own.status;
   return {
     status: refusing.length > 0 ? "unhealthy" : usual,
     ...refusing.length > 0 && { writesRefusedOn: refusing },
-    reasons: [...own.reasons, ...troubles],
+    reasons,
     node: { id: settings.id, ready: isReady(control), ...own },
     members,
     unhealthyNodes: [

@@ -112,7 +112,9 @@ const plugin: Plugin<AdminRoutes> = definePlugin({
       type: "gauge",
       read: () => {
         const version = needs.control.runtimeVersion;
-        return [{ labels: { node_id, cluster, type, version }, value: 1 }];
+        const { datacenter, rack } = needs.settings;
+        const place = { ...datacenter && { datacenter }, ...rack && { rack } };
+        return [{ labels: { node_id, cluster, type, version, ...place }, value: 1 }];
       },
     };
     const exposition = await deferOnClient(scope, needs.settings, expositionModule, (it) => it);

@@ -118,8 +118,11 @@ clusterTest(
     const io = await machine(folder.path, freePort());
     const { token } = await a.get(invitations).invite();
     const nobody = `127.0.0.1:${freePort()}`;
-    const joined = await cli(["join", token, "--advertise", nobody], io, new Runtime());
+    const place = ["--datacenter", "ams", "--rack", "r12"];
+    const joined = await cli(["join", token, "--advertise", nobody, ...place], io, new Runtime());
     assert.equal(joined.code, exitCodes.ok, joined.err);
+    const { node } = JSON.parse(await Deno.readTextFile(`${folder.path}/deno.json`)).mycnet;
+    assert.deepEqual([node.datacenter, node.rack], ["ams", "r12"]);
     assert.match(joined.out, /^Joined the cluster test as /);
     assert.match(joined.err, new RegExp(`Warning: .* could not reach this machine at ${nobody}`));
     const { token: foreign } = await elsewhere.get(invitations).invite();

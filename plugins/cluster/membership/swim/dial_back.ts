@@ -31,6 +31,8 @@ const linkWaitMs = 3000;
 /** After this many failed dial-backs, no further node is asked. */
 const enoughFailures = 2;
 const maxAsked = 4;
+/** How long any connection that has arrived outweighs failed checks, in ms. Packet loss fails them too. */
+const evidenceMs = 60_000;
 const rechecks = { initial: 10_000, cap: 300_000, least: 0.5 };
 const noItems = { item() {}, end() {}, writable() {} };
 
@@ -96,6 +98,8 @@ export class DialBack implements Disposable {
   #check: "passed" | "due" | "running";
   #attempts = 0;
   #notBeforeMs = 0;
+  /** When a check has last found that connections have arrived, at which address, and how many. */
+  #evidence = { atMs: -Infinity, address: "", arrivals: 0 };
 
   constructor(deps: DialBackDependencies) {
     const { host, peers, checksFirst } = this.#deps = deps;
@@ -145,14 +149,27 @@ export class DialBack implements Disposable {
     if (this.#owned.disposed) return;
     const isReached = outcomes.includes("reached");
     const isDeclined = outcomes.length > 0 && outcomes.every((it) => it === "declined");
+    const isClosed = !this.#hasRecentArrival() && outcomes.includes("failed");
     if (isReached || isDeclined) this.#enter("gossiping");
-    else if (outcomes.includes("failed") && mayDialOut()) this.#enter("dial-out");
+    else if (isClosed && mayDialOut()) this.#enter("dial-out");
     else if (this.phase === "undecided") this.#enter("gossiping");
     this.#check = isReached ? "passed" : "due";
     if (outcomes.length === 0) return; // The next link starts a check.
     if (isReached) this.#attempts = 0;
     this.#notBeforeMs = host.now() + backoffMs(rechecks, this.#attempts++, host.random());
     this.#schedule();
+  }
+
+  /** True if a connection has arrived lately, and this node has not moved since. */
+  #hasRecentArrival(): boolean {
+    const { host, port: { arrivals } } = this.#deps;
+    const address = this.#deps.address();
+    const hasMoved = this.#evidence.address !== "" && this.#evidence.address !== address;
+    if (hasMoved) this.#evidence = { atMs: -Infinity, address, arrivals };
+    if (arrivals > this.#evidence.arrivals) {
+      this.#evidence = { atMs: host.now(), address, arrivals };
+    }
+    return host.now() - this.#evidence.atMs < evidenceMs;
   }
 
   #enter(phase: "gossiping" | "dial-out"): void {

@@ -124,9 +124,12 @@ export class ShardHealth {
     const next = others.find((it) => view.stateOf(it) === "up" && !this.#isDiskShort(it));
     if (next !== undefined) return `"${next}" has not caught up yet`;
     const short = others.find((it) => isRunning(view.stateOf(it)) && this.#isDiskShort(it));
-    return short === undefined
-      ? "start another host, or lower plugins.replication-log.copies"
-      : `a copy waits for disk space on "${short}"; make room there, or add a host`;
+    if (short !== undefined) {
+      return `a copy waits for disk space on "${short}"; make room there, or add a host`;
+    }
+    return others.length > 0
+      ? "start or reconnect its other hosts, or add one"
+      : "start another host, or lower plugins.replication-log.copies";
   }
 
   /** A learner delays writes in bursts, so a slowdown continues across short gaps. */
@@ -193,13 +196,17 @@ export function shortage(view: PlacementView, record: ShardRecord): string | und
     return `none of its in-sync copies is running; start one of ${nodesOf(record)}, or ` +
       lossRemedy("<type>");
   }
+  // Members that are out of reach may be writing on the other side of a partition.
+  const remedy = (more: string, setting: string): string =>
+    running.length < record.members.length
+      ? "start or reconnect the others"
+      : `start ${more}, or lower plugins.replication-log.${setting}`;
   if (running.length < required) {
     return `needs ${required} in-sync copies, and has ${running.length} running ` +
-      `(its members are ${nodesOf(record)}); start another host, or lower ` +
-      "plugins.replication-log.minCopies";
+      `(its members are ${nodesOf(record)}); ${remedy("another host", "minCopies")}`;
   }
   if (spansDatacenters(view, running)) return undefined;
   return `needs in-sync copies in ${view.minDatacenters} datacenters, and has them in ` +
-    `${datacenterCount(view, running)} (its members are ${nodesOf(record)}); start a host with ` +
-    "another node.datacenter, or lower plugins.replication-log.minDatacenters";
+    `${datacenterCount(view, running)} (its members are ${nodesOf(record)}); ` +
+    remedy("a host with another node.datacenter", "minDatacenters");
 }
