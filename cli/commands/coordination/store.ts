@@ -12,17 +12,18 @@ import {
 } from "../../command.ts";
 import { readStdin } from "../../io.ts";
 import { exitCodes, printable, printableJson } from "../../output.ts";
-import { findTier, openedStores } from "./store_tier.ts";
+import { findTiers, openedStores, unclearTier } from "./store_tier.ts";
 import { watchStore } from "./store_watch.ts";
 
 /** The longest value that is read from standard input, in bytes. */
 const maxInputBytes = 8 << 20;
 
 const storeOptions = {
-  latent: {
+  primary: {
     type: "boolean",
-    description: "Use the latent tier. Default: only if it alone has a store of that name.",
+    description: "Use the primary tier. Default: the store's only tier.",
   },
+  latent: { type: "boolean", description: "Use the latent tier." },
   prefix: { type: "string", value: "P", description: "list, watch: only keys with this prefix." },
   values: { type: "boolean", description: "list: show the values too." },
   limit: { type: "string", value: "N", description: "list: keys per page. Default: 100." },
@@ -49,19 +50,28 @@ type Context = CommandContext<typeof options>;
 interface Operation {
   /** Its arguments, as in the usage line. */
   readonly takes: readonly string[];
-  /** Its options, besides `--latent`. */
+  /** Its options, besides the tier. */
   readonly options: readonly string[];
   run(context: Context, ...args: string[]): Promise<void>;
 }
 
-/** Connects to a node, and finds the store's tier. */
+/**
+ * Connects to a node, and finds the store's tier.
+ * @param createsOrWaits true if it matters even for an empty store.
+ * @throws `usage` if it matters, and is not clear.
+ */
 async function openStore(
   context: Context,
   store: string,
+  createsOrWaits = false,
 ): Promise<{ client: AdminClient; tier: StoreTier }> {
+  const { primary, latent } = context.options;
+  if (primary && latent) throw new MycnetError("usage", "give --primary or --latent, not both");
   const client = await AdminClient.open(context);
-  const tier = context.options.latent ? "latent" : await findTier(client, context.out, store);
-  return { client, tier };
+  if (primary || latent) return { client, tier: primary ? "primary" : "latent" };
+  const found = await findTiers(client, store);
+  if (found.length > 1 || (found.length === 0 && createsOrWaits)) throw unclearTier(store, found);
+  return { client, tier: found[0] ?? "primary" };
 }
 
 async function listStores(context: Context): Promise<void> {
@@ -136,7 +146,7 @@ async function valueText({ io, options }: Context, given: string): Promise<strin
 async function set(context: Context, store: string, key: string, value: string): Promise<void> {
   const { out, options: { expect, force, ttl } } = context;
   const body = await valueText(context, value);
-  const { client, tier } = await openStore(context, store);
+  const { client, tier } = await openStore(context, store, true);
   const receipt = await client.call(`PUT /api/v1/stores/${tier}/record`, {
     query: { store, key, expect, force: force || undefined, ttl },
     rawBody: body,
@@ -160,7 +170,7 @@ async function remove(context: Context, store: string, key: string): Promise<voi
 
 async function watch(context: Context, store: string, key?: string): Promise<void> {
   const { prefix } = context.options;
-  const { tier } = await openStore(context, store);
+  const { tier } = await openStore(context, store, true);
   await watchStore(
     context,
     (client) =>
@@ -200,7 +210,8 @@ function operationOf({ positionals: [name = "", ...args], options }: Context): O
   }
   for (const option of Object.keys(storeOptions) as (keyof typeof storeOptions)[]) {
     const isGiven = options[option] !== undefined && options[option] !== false;
-    if (!isGiven || option === "latent" || operation.options.includes(option)) continue;
+    const isTier = option === "primary" || option === "latent";
+    if (!isGiven || isTier || operation.options.includes(option)) continue;
     throw new MycnetError("usage", `store ${name} does not take --${option}`);
   }
   return operation;

@@ -1,7 +1,9 @@
 /** Finds the tier of a store, so that a command does not write to another store of that name. */
-import { statedReason, type StoreTier } from "../../../core/mod.ts";
+import { codeOf, MycnetError, statedReason, type StoreTier } from "../../../core/mod.ts";
 import type { AdminClient } from "../../admin_client.ts";
-import { type Output, printableJson } from "../../output.ts";
+import { printableJson } from "../../output.ts";
+
+const tiers: readonly StoreTier[] = ["primary", "latent"];
 
 /** Returns `fallback` if the node has no such route, because it lacks the tier. */
 async function unlessMissing<T>(answer: Promise<T>, fallback: T): Promise<T> {
@@ -21,20 +23,47 @@ export function openedStores(client: AdminClient, tier: StoreTier): Promise<read
   );
 }
 
-async function exists(client: AdminClient, tier: StoreTier, store: string): Promise<boolean> {
+/** Returns undefined if the node lacks the tier. */
+async function exists(
+  client: AdminClient,
+  tier: StoreTier,
+  store: string,
+): Promise<boolean | undefined> {
   if ((await openedStores(client, tier)).includes(store)) return true;
   const page = client.call(`GET /api/v1/stores/${tier}/records`, { query: { store, limit: "1" } });
-  return await unlessMissing(page.then((it) => it.records.length > 0), false);
+  return await unlessMissing(page.then((it) => it.records.length > 0), undefined);
 }
 
-/** Returns the latent tier if only that has the store, and otherwise the primary one. */
-export async function findTier(
-  client: AdminClient,
-  out: Output,
-  store: string,
-): Promise<StoreTier> {
-  if (!await exists(client, "latent", store)) return "primary";
-  if (!await exists(client, "primary", store)) return "latent";
-  out.note(`Using the primary store ${printableJson(store)}. For the latent one, add --latent.`);
-  return "primary";
+/** Returns the tiers in which any node has opened a store. A node of release 10 cannot tell. */
+async function tiersInUse(client: AdminClient, store: string): Promise<StoreTier[]> {
+  const { seenFrom } = await client.call("GET /api/v1/cluster");
+  try {
+    const opened = await client.call("GET /api/v1/cluster/nodes/:id/opened-stores", {
+      params: { id: seenFrom },
+    });
+    return tiers.filter((it) => opened[it].includes(store));
+  } catch (error) {
+    if (codeOf(error) !== "not_found") throw error;
+    return [];
+  }
+}
+
+/** Returns the tiers in which a store has keys or is open: on the asked node, or else on any. */
+export async function findTiers(client: AdminClient, store: string): Promise<StoreTier[]> {
+  const latent = await exists(client, "latent", store);
+  if (latent === undefined) return ["primary"];
+  const known = { primary: await exists(client, "primary", store), latent };
+  const found = tiers.filter((it) => known[it]);
+  return found.length > 0 ? found : await unlessMissing(tiersInUse(client, store), []);
+}
+
+/** Returns the error that asks for a store's tier. */
+export function unclearTier(store: string, found: readonly StoreTier[]): MycnetError {
+  const name = printableJson(store);
+  const message = found.length === 0
+    ? `the store ${name} is empty and open on no node, so it may be primary or latent`
+    : `there is both a primary and a latent store ${name}`;
+  return new MycnetError("usage", message, {
+    remedy: 'Add --latent if the programs open it with tier: "latent", and otherwise --primary.',
+  });
 }

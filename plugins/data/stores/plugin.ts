@@ -75,7 +75,7 @@ const plugin: Plugin<SharedStores> = definePlugin({
         checkStoreArguments(schema, options);
         const tier = options.tier ?? "primary";
         noteStore[tier]();
-        if (tier === "primary") host.emit(tableUsed, storeTable(name));
+        host.emit(tableUsed, tier === "primary" ? storeTable(name) : `latent/${name}`);
         host.emit(storeOpened, { name, tier, schema });
         if (options.tier === "latent") {
           const engine = () =>

@@ -6,6 +6,7 @@ import { cli, input } from "../../../cli/fakes.ts";
 import { exitCodes } from "../../../cli/mod.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import type { WatchItem } from "../../../plugins/data/stores/routes/messages.ts";
+import { waitFor } from "../../harness/wait.ts";
 import { engineTest, printed, token } from "./coordinated.ts";
 
 const keys = [
@@ -26,7 +27,11 @@ engineTest("programs and the command line read each other's values", async (lab)
   for (const name of ["a/../b", "../cron"]) {
     const store = nodes[1].store(name, z.string());
     for (const key of keys) {
-      assert.equal((await mycnet("store", "set", "--string", "--", name, key, key)).code, 0, key);
+      assert.equal(
+        (await mycnet("store", "set", "--primary", "--string", "--", name, key, key)).code,
+        0,
+        key,
+      );
       assert.equal(await store.get(key), key);
       await store.set(key, "back");
       assert.equal((await mycnet("store", "get", "--", name, key)).out, '"back"\n');
@@ -52,14 +57,14 @@ engineTest("programs and the command line read each other's values", async (lab)
   assert.match(copied.err, /not checked against a schema/);
   assert.deepEqual(await rich.get("to"), value);
 
-  await mycnet("store", "set", "cron", "job:x", "1");
+  await mycnet("store", "set", "cron", "job:x", "1", "--primary");
   assert.deepEqual((await nodes[1].get(coordination).read("cron")).entries, []);
 
   const latent = nodes[0].store("rich", z.int(), { tier: "latent" });
   await mycnet("store", "set", "rich", "n", "4", "--latent");
   assert.equal(await latent.get("n"), 4);
   assert.equal((await mycnet("store", "get", "rich", "n", "--latent")).out, "4\n");
-  assert.match((await mycnet("store", "get", "rich", "n")).err, /does not exist/);
+  assert.match((await mycnet("store", "get", "rich", "n", "--primary")).err, /does not exist/);
 });
 
 engineTest("a write is refused for its schema, revision, form or token", async (lab) => {
@@ -191,4 +196,29 @@ engineTest("a command finds a latent store, and writes no other of its name", as
   assert.ok((await Promise.all(stores.map((it) => it.get("paused")))).includes(true));
   assert.match((await mycnet("store", "list")).out, /Latent stores: switches/);
   assert.equal(await nodes[0].store("switches", z.boolean()).get("paused"), undefined);
+});
+
+engineTest("the first write goes to the tier that another node has opened", async (lab) => {
+  const { nodes, mycnet } = lab;
+  const latent = nodes[1].store("fleet", z.string(), { tier: "latent" });
+  await waitFor(
+    "the write",
+    async () => (await mycnet("store", "set", "fleet", "origin", '"blue"')).code === 0,
+  );
+  await waitFor("its value", async () => await latent.get("origin") === "blue");
+  assert.equal(await nodes[0].store("fleet", z.string()).get("origin"), undefined);
+});
+
+engineTest("a command asks for the tier of a store that has none, or both", async ({ mycnet }) => {
+  for (const line of ["set fleet origin 1", "watch fleet"]) {
+    const { code, err } = await mycnet("store", ...line.split(" "));
+    assert.equal(code, exitCodes.usage);
+    assert.match(err, /open on no node.*--latent.*--primary/s);
+  }
+  assert.match((await mycnet("store", "get", "fleet", "origin")).err, /does not exist/);
+  for (const tier of ["--primary", "--latent"]) {
+    assert.equal((await mycnet("store", "set", "fleet", "origin", "1", tier)).code, 0);
+  }
+  assert.match((await mycnet("store", "delete", "fleet", "origin")).err, /both a primary and/);
+  assert.match((await mycnet("store", "list", "fleet", "--primary", "--latent")).err, /not both/);
 });

@@ -220,6 +220,12 @@ export function builtInViews(
       locks: await readEach(deps, await tables(), /^(lock|election)\//, lockOf, maxEntries),
     }),
     stores: async () => ({ stores: await readEach(deps, await tables(), /^store\//, storeOf) }),
+    "opened-stores": async () => {
+      const used = await tables();
+      const namesOf = (kind: string): string[] =>
+        used.filter((it) => it.startsWith(kind)).map((it) => it.slice(kind.length));
+      return { primary: namesOf("store/"), latent: namesOf("latent/") };
+    },
     "store-counts": async () => ({
       stores: await readEach(deps, await tables(), /^store\//, countOf, maxCounted + 1),
     }),
