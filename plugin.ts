@@ -108,6 +108,7 @@ export {
   type Holder,
   holders,
   type Holding,
+  type RestartWait,
   type RunningWork,
   type WorkList,
 } from "./core/contracts/holders.ts";

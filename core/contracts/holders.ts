@@ -53,6 +53,19 @@ export interface RunningWork {
   readonly name?: string | undefined;
   /** How many there are. Default 1. */
   readonly count?: number | undefined;
+  /** The time until its deadline, in ms. Default: it has none. */
+  readonly leftMs?: number | undefined;
+}
+
+/** Decides what a node may start while a restart or leave waits for its running work. */
+export interface RestartWait {
+  /**
+   * Returns true if work with this time limit cannot prolong the wait: it must end within the
+   * drain's timeout, or before the work that runs already. Pass `Infinity` for work without a limit.
+   */
+  mayStart(limitMs: number): boolean;
+  /** True once all lists have been empty. They are then read again, and the node stops next. */
+  readonly isClosing: boolean;
 }
 
 /** Lists the running work that a restart or leave still waits for. It is called often. */
@@ -99,10 +112,10 @@ export interface Holder {
   holdings(absence: Absence): readonly Holding[];
   /**
    * Called before an operator's restart or leave, while the node still serves. Until `signal`
-   * aborts, the plugin takes no new work that another node can do. The operation goes on once the
-   * returned list is empty, so that must leave out endless work.
+   * aborts, the plugin starts only what running work awaits, and what `wait` allows. The operation
+   * goes on once the returned list is empty, so that must leave out endless work.
    */
-  quiesce?(signal: AbortSignal): WorkList | Promise<WorkList>;
+  quiesce?(signal: AbortSignal, wait: RestartWait): WorkList | Promise<WorkList>;
   /**
    * Ends its work or moves its holdings. The operation waits for the promise, which must settle
    * within `timeoutMs`. A rejection refuses a leave, while a stop or drain logs it and goes on. It

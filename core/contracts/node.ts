@@ -147,6 +147,18 @@ export const nodeControl: Capability<NodeControl> = capability("node");
 
 // Maintenance: draining and restarting nodes, locally or through another node.
 
+/** How the calls of one method have ended on a node. */
+export interface MethodCounts {
+  /** The method, as `service/method`. */
+  readonly name: string;
+  /** The number of calls. */
+  readonly calls: number;
+  /** How many have thrown, timed out or lacked something. */
+  readonly failures: number;
+  /** True if the latest call was one of those. */
+  readonly isFailing: boolean;
+}
+
 /** A node's report of its own status. */
 export interface NodeReport {
   /** The node id. */
@@ -175,6 +187,8 @@ export interface NodeReport {
   readonly calls?: readonly string[] | undefined;
   /** The names of the services that the node serves. */
   readonly services: readonly string[];
+  /** The application's methods that have had calls since the node started. */
+  readonly methods?: readonly MethodCounts[] | undefined;
   /** What a restart of the node waits for, if anything. See `Holding.waitingFor`. */
   readonly owes?: string | undefined;
   /** True if the node has caught up, and `owes` only waits for other nodes. */
@@ -226,11 +240,12 @@ export interface Maintenance {
    */
   restart(id: string, turn?: string): Promise<void>;
   /**
-   * Has a node take no new work that another node can do, and returns its report.
+   * Has a node start no long work, and returns its report.
    * @param ms for how long, at most a minute; renew it as needed. 0 ends it.
+   * @param waitMs how much longer the restart waits for running work. Default 0.
    * @throws `restart_running` as `restart` does.
    */
-  quiesce?(id: string, turn: string, ms: number): Promise<NodeReport>;
+  quiesce?(id: string, turn: string, ms: number, waitMs?: number): Promise<NodeReport>;
   /**
    * Hands over all that this node holds, and then starts its leave. See `node.cluster.leave`.
    * @throws `unavailable`, `no_quorum` or `aborted` if the node stays.

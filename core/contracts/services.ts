@@ -108,6 +108,8 @@ export interface MethodStatistics {
   readonly calls: number;
   /** The number of failed and rejected calls, by error code. */
   readonly errors: Readonly<Record<string, number>>;
+  /** How many of the latest calls have thrown, timed out or lacked something. Absent if none. */
+  readonly failuresInARow?: number | undefined;
   /** The number of calls that are queued or running. */
   readonly active: number;
   /** The duration of unary calls, including queueing. Sampled above 8 calls per millisecond. */

@@ -19,6 +19,8 @@ export const transactionLimits = {
   participants: 16,
   /** The maximum number of transactions that one node coordinates at a time. */
   concurrent: 4096,
+  /** The default `timeout`, in ms. */
+  defaultTimeoutMs: 10_000,
   /** The maximum `timeout`, in ms. */
   timeoutMs: 300_000,
 } as const;

@@ -15,6 +15,7 @@ const reasons = [
   "not_hosted",
   "awaits_newer_host",
   "resharded",
+  "restart_waits",
   "cannot_fence",
   "is_folder",
   "bad_cursor",

@@ -134,8 +134,11 @@ async function adminChannel(
     },
     restart: async (id, turn) =>
       void await client.call("POST /api/v1/network/upkeep/restart", { body: { id, turn } }),
-    quiesce: (id, turn, ms) =>
-      client.call("POST /api/v1/network/upkeep/quiesce", { body: { id, turn, ms } }),
+    quiesce: (id, turn, ms, waitMs) =>
+      client.call("POST /api/v1/network/upkeep/quiesce", {
+        body: { id, turn, ms },
+        query: { waitMs },
+      }),
     hold: async (turn, ms) =>
       void await client.call("POST /api/v1/network/upkeep/hold", { body: { turn, ms } }),
     services: async () => (await client.call("GET /api/v1/services")).services,

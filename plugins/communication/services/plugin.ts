@@ -123,7 +123,7 @@ const plugin: Plugin<Services> = definePlugin({
     scope.contribute(holders, {
       holdings: () => [],
       isBusy: () => node.hasFinishingWork,
-      quiesce: (signal) => node.quiesce(signal),
+      quiesce: (signal, wait) => node.quiesce(signal, wait),
     });
     scope.own(scope.host.on(ownTopicsChanged, (topics) => node.setTopics(topics)));
     const told = () => node.setAddresses(peers.addresses);
@@ -147,6 +147,7 @@ const plugin: Plugin<Services> = definePlugin({
     scope.contribute(healthSources, () => node.health());
     const refusedWork = scope.own(new RefusedWork(scope.host));
     scope.contribute(healthSources, () => refusedWork.health());
+    scope.contribute(healthSources, () => node.methodHealth());
     for (const family of memoryGuard.metrics()) scope.contribute(metricFamilies, family);
     for (const category of ["communication", "failover", "load_balancer"] as const) {
       scope.contribute(metricsSources, { category, gauges, read: () => node.metrics(category) });

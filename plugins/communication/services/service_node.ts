@@ -36,6 +36,7 @@ import {
   raceTimeout,
   type ReadinessProbe,
   type ReplicationLog,
+  type RestartWait,
   type RouteExplanation,
   type RouteOptions,
   type RouteRule,
@@ -175,7 +176,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly #byName: CallsByName;
   readonly #calls: CallCounts = { made: 0, open: 0, failed: 0, retried: 0, hedged: 0 };
   readonly #parking = new ParkingLot();
-  readonly #awaitedCalls = new AwaitedCalls();
+  readonly #awaitedCalls: AwaitedCalls;
   readonly #quiescing = new QuiesceState();
   readonly #descriptions = new Map<string, ServiceDescription>();
   /** The health checks of the services that have one. */
@@ -205,6 +206,8 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   constructor(deps: ServiceNodeDependencies) {
     this.#deps = deps;
+    this.#awaitedCalls = new AwaitedCalls(deps.host);
+    this.#awaitedCalls.drainMs = this.drainTimeoutMs;
     this.#chain = new MiddlewareChain(new ReloadGates(deps.host, "requests"));
     const { host, peers, policy, balancers, settings, tracing = new Tracing() } = deps;
     const { spores, exchange, identity: { self } } = deps;
@@ -460,6 +463,7 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   /** The configuration has changed: calls that wait for a server may have another route now. */
   reconfigured(): void {
+    this.#awaitedCalls.drainMs = this.drainTimeoutMs;
     this.#routesChanged();
   }
 
@@ -592,6 +596,16 @@ export class ServiceNode implements Services, AsyncDisposable {
     return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
   }
 
+  /** Names the methods that keep failing. The cause may lie elsewhere, so this stops no deploy. */
+  methodHealth(): HealthReport {
+    const failing = this.#server.failingMethods.map((it) => `"${it}"`);
+    if (failing.length === 0) return { status: "healthy" };
+    const others = failing.length > 3 ? ` and ${failing.length - 3} more methods` : "";
+    const reason = `the calls of ${failing.slice(0, 3).join(", ")}${others} keep failing with ` +
+      "internal; this node's log has the error";
+    return { status: "degraded", reason, allowsDeploy: true };
+  }
+
   /** Counters by category. */
   metrics(
     category: "communication" | "failover" | "load_balancer",
@@ -630,15 +644,16 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 
   /** See `Holder.quiesce`. */
-  async quiesce(signal: AbortSignal): Promise<WorkList> {
-    this.#quiescing.add(signal);
+  async quiesce(signal: AbortSignal, wait: RestartWait): Promise<WorkList> {
+    this.#quiescing.add(signal, wait);
     signal.addEventListener("abort", () => this.#publishSoon(), { once: true });
     this.#isPublishDue = true;
     this.#tryToPublish();
     await this.#deps.exchange.spread(maxConfirmMs);
-    const incoming = this.#server.watchWork(this.drainTimeoutMs / 2);
+    // Only now, since callers that had not heard would lose an upload that another server can take.
+    this.#server.refuseLongCalls(signal, wait, this.#awaitedCalls);
     const outgoing = this.#awaitedCalls.watch();
-    return () => [...incoming(), ...outgoing()];
+    return () => [...this.#server.runningWork(), ...outgoing()];
   }
 
   /** True while a drain waits for the application's calls. */

@@ -49,8 +49,8 @@ const plugin: Plugin<Cron> = definePlugin({
       stage: "work",
       holdings: () => [],
       handOver: windDown,
-      quiesce(signal) {
-        quiescing.add(signal);
+      quiesce(signal, wait) {
+        quiescing.add(signal, wait);
         return () => []; // Each job lists its own run.
       },
     });

@@ -77,8 +77,8 @@ export function startServer(
     isBusy: () => hosting.attempts.hasAny(),
     // While the node quiesces, its workers are held back (see `mustWait`). The returned function
     // lists the jobs that they still run.
-    quiesce(signal) {
-      quiescing.begin(Array.from(workers, (it) => it.queue), signal);
+    quiesce(signal, wait) {
+      quiescing.begin(Array.from(workers, (it) => it.queue), signal, wait);
       for (const worker of workers) worker.reconsider();
       return () => Array.from(workers, (it) => it.runningWork);
     },

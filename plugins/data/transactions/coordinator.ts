@@ -29,7 +29,7 @@ import { KeyedRun, type KeyedSetup, type KeysState } from "./keyed_run.ts";
 import { onePhaseCommit } from "./one_phase_commit.ts";
 import { ShardCommits } from "./shard_commits.ts";
 
-const defaults = { timeoutMs: 10_000, attempts: 20 };
+const defaults = { timeoutMs: transactionLimits.defaultTimeoutMs, attempts: 20 };
 const retries = { initial: 2, cap: 500 };
 /** A database grants locks in the order of arrival, so an early retry would be wounded again. */
 const woundedRetries = { initial: 200, cap: 2000 };

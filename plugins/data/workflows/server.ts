@@ -1,4 +1,5 @@
 /** The part of the `mycnet.workflows` plugin that hosts workflows and serves operators. */
+import { ChurnMap } from "@mycnet/protocols/churn-map";
 import {
   adminRoutes,
   type Coordination,
@@ -8,7 +9,7 @@ import {
   RateLimitedLogger,
   type Workflows,
 } from "../../../core/mod.ts";
-import { ChurnSet } from "../../shared/collections/churn_set.ts";
+import { QuiesceState } from "../../shared/node/running_work.ts";
 import { decodePeriods, restoreComparisons, undonePeriods } from "../shared/partial_restores.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
 import { LongPolls } from "../shards/engines/long_polls.ts";
@@ -48,7 +49,8 @@ export function startServer(
     undonePeriods: [],
     slicer: new TimeSlicer(host),
     commitTokens: new Set(),
-    attempts: new ChurnSet(),
+    attempts: new ChurnMap(),
+    quiescing: new QuiesceState(),
     gate: new ReloadGates(host, "background").create(),
     isDraining: false,
   };
@@ -57,7 +59,10 @@ export function startServer(
     holdings: () => [],
     handOver: ({ operation, workMs }) => operation === "leave" ? undefined : hosting.drain(workMs),
     isBusy: () => hosting.hasRunningSteps,
-    quiesce: () => hosting.watchSteps(),
+    quiesce(signal, wait) {
+      parts.quiescing.add(signal, wait);
+      return () => hosting.runningSteps();
+    },
   });
   contribute(applicationSources, workflowsSource(connection, needs));
   contribute(

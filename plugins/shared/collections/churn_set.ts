@@ -14,6 +14,10 @@ export class ChurnSet<T> {
     this.#map.set(value, value);
   }
 
+  has(value: T): boolean {
+    return this.#map.has(value);
+  }
+
   /** Returns false if the set did not have the value. */
   delete(value: T): boolean {
     if (!this.#map.has(value)) return false;

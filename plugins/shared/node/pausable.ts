@@ -6,7 +6,7 @@ import {
   type RunningWork,
   type Scope,
 } from "../../../core/mod.ts";
-import { reportAborted } from "./running_work.ts";
+import { type QuiesceState, reportAborted } from "./running_work.ts";
 
 /** A provider whose handlers end with `pause`. */
 export interface Pausable {
@@ -14,6 +14,8 @@ export interface Pausable {
   resume(): void;
   /** Its own drain timeout, in ms. Default: that of `services`. */
   readonly drainTimeoutMs: number | undefined;
+  /** While it is closing, the provider refuses the work that may outlast a drain. */
+  readonly quiescing: QuiesceState;
   /** Describes each piece of running work, by an object that stands for it. */
   runningWork(): ReadonlyMap<object, RunningWork>;
 }
@@ -29,11 +31,18 @@ export function pauseInStops(
       return provider.drainTimeoutMs;
     },
     holdings: () => [],
-    // Its work is addressed to this node, so more may come. Only what runs now is waited for.
-    quiesce() {
-      const earlier = new WeakSet(provider.runningWork().keys());
-      return () =>
-        [...provider.runningWork()].filter(([it]) => earlier.has(it)).map(([, it]) => it);
+    // Its work is addressed to this node, and other running work may await it without saying so.
+    // So it goes on until the wait closes. The restart then waits for what runs at that moment.
+    quiesce(signal, wait) {
+      provider.quiescing.add(signal, wait);
+      let awaited = new WeakSet(provider.runningWork().keys());
+      let wasClosing = wait.isClosing;
+      return () => {
+        const running = provider.runningWork();
+        if (wait.isClosing && !wasClosing) awaited = new WeakSet(running.keys());
+        wasClosing = wait.isClosing;
+        return [...running].filter(([it]) => awaited.has(it)).map(([, it]) => it);
+      };
     },
     async handOver({ operation, timeoutMs }) {
       await provider.pause(timeoutMs);

@@ -1,5 +1,12 @@
 /** Reports the work that a restart waits for, and the work that a stop cuts off. */
-import { type Host, type RunningWork, type Topic, topic } from "../../../core/mod.ts";
+import { ChurnMap } from "@mycnet/protocols/churn-map";
+import {
+  type Host,
+  type RestartWait,
+  type RunningWork,
+  type Topic,
+  topic,
+} from "../../../core/mod.ts";
 import { describeHoldings } from "../../../core/node/handover.ts";
 
 /** Emitted with the number of calls, jobs or other pieces of work that a drain has given up. */
@@ -31,18 +38,53 @@ export function reportAborted(
   host.emit(workAborted, countOf(work));
 }
 
-/** Tells whether a plugin's node is quiescing. See `Holder.quiesce`. */
-export class QuiesceState {
-  #signals: readonly AbortSignal[] = [];
+/** The waits of a plugin's node, as one. A leave and a rolling restart may overlap. */
+export class QuiesceState implements RestartWait {
+  readonly #waits = new Set<RestartWait>();
 
-  /** True until all signals have aborted. A leave and a rolling restart may overlap. */
+  /** True while a restart or leave waits. */
   get isActive(): boolean {
-    return this.#signals.some((it) => !it.aborted);
+    return this.#waits.size > 0;
   }
 
-  /** Makes it active until the signal aborts. */
-  add(signal: AbortSignal): void {
-    this.#signals = [...this.#signals.filter((it) => !it.aborted), signal];
+  get isClosing(): boolean {
+    return this.isActive && this.#waits.values().some((it) => it.isClosing);
+  }
+
+  mayStart(limitMs: number): boolean {
+    return !this.isActive || this.#waits.values().every((it) => it.mayStart(limitMs));
+  }
+
+  /** Follows a wait until the signal aborts. It takes the arguments of `Holder.quiesce`. */
+  add(signal: AbortSignal, wait: RestartWait): void {
+    if (signal.aborted) return;
+    this.#waits.add(wait);
+    signal.addEventListener("abort", () => this.#waits.delete(wait), { once: true });
+  }
+}
+
+/** Counts the waits of this node's code for results, by a name such as that of a queue. */
+export class AwaitedResults {
+  readonly #counts = new ChurnMap<string, number>();
+
+  get isEmpty(): boolean {
+    return this.#counts.size === 0;
+  }
+
+  has(name: string): boolean {
+    return this.#counts.has(name);
+  }
+
+  /** Counts a wait until the result is disposed of. */
+  add(name: string): Disposable {
+    this.#change(name, 1);
+    return { [Symbol.dispose]: () => this.#change(name, -1) };
+  }
+
+  #change(name: string, by: number): void {
+    const count = (this.#counts.get(name) ?? 0) + by;
+    if (count === 0) this.#counts.delete(name);
+    else this.#counts.set(name, count);
   }
 }
 

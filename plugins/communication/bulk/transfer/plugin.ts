@@ -49,6 +49,7 @@ import { register } from "../../../shared/collections/registration.ts";
 import { checkWellFormed } from "../../../shared/encoding/well_formed.ts";
 import { usualDrainMs } from "../../../../core/node/drain.ts";
 import { pauseInStops } from "../../../shared/node/pausable.ts";
+import { QuiesceState } from "../../../shared/node/running_work.ts";
 import {
   pluginRestarting,
   type ReloadGate,
@@ -129,6 +130,8 @@ export class NodeBulk implements Bulk, Disposable {
   /** The transfers that wait at the gate. */
   readonly #waiting = new Set<IncomingBulk>();
   #ticker: Disposable | undefined;
+  /** See `Pausable`. */
+  readonly quiescing: QuiesceState = new QuiesceState();
   #paused = false;
   /** Called when the last transfer ends. */
   #drained = () => {};
@@ -294,7 +297,7 @@ export class NodeBulk implements Bulk, Disposable {
     body: Uint8Array,
     upload: boolean,
   ): IncomingHandlers | undefined {
-    if (this.#paused) {
+    if (this.#paused || (this.quiescing.isClosing && !isRuntimeName(route))) {
       exchange.reset("shutting_down", "the receiving node is stopping or reloading");
       return undefined;
     }

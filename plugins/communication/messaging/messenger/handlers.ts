@@ -48,6 +48,8 @@ import { HandlerQuota } from "./handler_quota.ts";
 import { holdRequest } from "./held_request.ts";
 import { guaranteedInvocation, Invocation, type InvocationSetup, stopping } from "./invocation.ts";
 import { runKeyed, withKeyedDeadline } from "./keyed_request.ts";
+import { usualDrainMs } from "../../../../core/node/drain.ts";
+import { QuiesceState } from "../../../shared/node/running_work.ts";
 import { isRuntimeMessage } from "../../../shared/network/runtime_traffic.ts";
 import {
   isInRestart,
@@ -88,6 +90,8 @@ export class Handlers implements Disposable {
   lost = 0;
   /** Requests whose handler failed with an error that has no known code. */
   failedRequests = 0;
+  /** See `Pausable`. */
+  readonly quiescing: QuiesceState = new QuiesceState();
   readonly #peers: Peers;
   readonly #self: string | undefined;
   readonly #host: Pick<Host, "now">;
@@ -208,6 +212,11 @@ export class Handlers implements Disposable {
     return gate?.isClosed ? gate : undefined;
   }
 
+  /** True if a handler gets no more long work, because a restart's wait is closing. */
+  #keepsOut(entry: HandlerEntry | undefined): boolean {
+    return this.quiescing.isClosing && entry !== undefined && !isRuntimeMessage(entry.name);
+  }
+
   #takePass(gate: ReloadGate): boolean {
     const passes = this.#passes.get(gate) ?? 0;
     if (passes > 0) this.#passes.set(gate, passes - 1);
@@ -321,7 +330,8 @@ export class Handlers implements Disposable {
       message: (link, fields, body) => this.#message(find(fields, false, link), link, fields, body),
       request: (exchange, fields, body, upload) => {
         const known = find(fields, true, exchange.link);
-        if (this.#begins === "nothing" && !isRaft(known)) {
+        const isTooLong = this.#keepsOut(known) && (fields.deadlineMs ?? Infinity) > usualDrainMs;
+        if (isTooLong || (this.#begins === "nothing" && !isRaft(known))) {
           return void exchange.reset("shutting_down", stopping);
         }
         if (known !== undefined && !upload) return this.#request(known, exchange, fields, body);
@@ -404,6 +414,7 @@ export class Handlers implements Disposable {
       this.dropped++;
       return "unhandled";
     }
+    if (level === "guaranteed" && this.#keepsOut(known)) return "busy";
     const body = checkedBody(known, fields, message.body);
     if (LostFieldError.is(body)) return Promise.reject(body);
     const places = slotsOf(body);

@@ -65,6 +65,7 @@ import {
 } from "../../../../core/mod.ts";
 import { usualDrainMs } from "../../../../core/node/drain.ts";
 import { type FieldCheck, fieldMetadata, withDefaults } from "./message_fields.ts";
+import type { QuiesceState } from "../../../shared/node/running_work.ts";
 import { guardOwner, runningWork } from "../../../shared/node/owner_guard.ts";
 import type { GuaranteedOptions } from "../../../shared/calls/guaranteed.ts";
 import { checkIdempotencyKey, wireKey } from "../../../shared/calls/idempotency_key.ts";
@@ -367,6 +368,11 @@ export class NodeMessenger implements ByteSender, Disposable {
 
   pause(limitMs: number = this.drainTimeoutMs ?? usualDrainMs): Promise<void> {
     return this.#handlers.pause(limitMs);
+  }
+
+  /** See `Pausable`. */
+  get quiescing(): QuiesceState {
+    return this.#handlers.quiescing;
   }
 
   /** See `Pausable`. */

@@ -1,25 +1,70 @@
 /**
- * Counts the outgoing calls that an operator's restart waits for. A stop would cancel their
- * handlers on other nodes. Only calls that began before the wait count, because more keep coming.
+ * Tracks the outgoing calls that may outlast a drain. An operator's restart waits for them, because
+ * a stop would cancel their handlers on other nodes. It also lets the calls through that they await.
  */
-import type { RunningWork } from "../../../../core/mod.ts";
+import type { Host, WorkList } from "../../../../core/mod.ts";
+import { ChurnSet } from "../../../shared/collections/churn_set.ts";
+import type { CallPlan } from "./attempts.ts";
 
-/** The open calls of one period. */
-export interface CallPeriod {
-  open: number;
+/** An open call. */
+export class AwaitedCall {
+  readonly plan: CallPlan;
+  readonly sinceMs: number;
+
+  constructor(plan: CallPlan, sinceMs: number) {
+    this.plan = plan;
+    this.sinceMs = sinceMs;
+  }
 }
 
-/** Keeps one counter for each period, so that a call costs no allocation. */
+/** The long calls of one node. A short one costs no allocation. */
 export class AwaitedCalls {
-  /** New calls count here. */
-  current: CallPeriod = { open: 0 };
-  #earlier: readonly CallPeriod[] = [];
+  /** The drain's timeout, in ms. */
+  drainMs = 0;
+  readonly #host: Pick<Host, "now">;
+  readonly #open = new ChurnSet<AwaitedCall>();
 
-  /** Returns a function that lists the calls that are open now, until they have ended. */
-  watch(): () => RunningWork[] {
-    const periods = [...this.#earlier, this.current].filter((it) => it.open > 0);
-    this.#earlier = periods;
-    this.current = { open: 0 };
-    return () => periods.map(({ open }) => ({ kind: "outgoing call", count: open }));
+  constructor(host: Pick<Host, "now">) {
+    this.#host = host;
+  }
+
+  /** Tracks a call until it is deleted, if its handler may outlast a drain. */
+  add(plan: CallPlan): AwaitedCall | undefined {
+    const { target, timeoutMs, idempotencyKey } = plan;
+    const mayLast = timeoutMs > this.drainMs || idempotencyKey !== undefined ||
+      target.streaming || target.uploads;
+    if (!mayLast || !target.isCounted || target.isLongPoll) return undefined;
+    const call = new AwaitedCall(plan, this.#host.now());
+    this.#open.add(call);
+    return call;
+  }
+
+  delete(call: AwaitedCall): void {
+    this.#open.delete(call);
+  }
+
+  /**
+   * Returns a function that lists the calls that are open now, until they have ended. Later ones
+   * keep coming, as from the gateway, and a stream may never end.
+   */
+  watch(): WorkList {
+    const earlier = [...this.#open].filter(({ plan }) => !plan.target.streaming);
+    return () =>
+      earlier.filter((it) => this.#open.has(it)).map(({ plan, sinceMs }) => ({
+        kind: "outgoing call",
+        leftMs: plan.target.uploads ? Infinity : sinceMs + plan.timeoutMs - this.#host.now(),
+      }));
+  }
+
+  /** True if an incoming call may be one that this node's code has made, or be nested in one. */
+  mayAwait(route: string, depth: number, isOwn: boolean): boolean {
+    if (depth === 0 && !isOwn) return false;
+    return this.#open.values().some(({ plan: { target, ambient, plainMetadata } }) => {
+      const isOfGateway = ambient === undefined && plainMetadata?.client !== undefined;
+      if (isOfGateway) return false;
+      const ownDepth = ambient === undefined ? 0 : ambient.depth + 1;
+      if (isOwn && depth === ownDepth) return route === target.route;
+      return depth > ownDepth && !target.streaming;
+    });
   }
 }

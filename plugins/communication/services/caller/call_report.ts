@@ -10,7 +10,7 @@ import {
   tookOver,
 } from "../../../../core/mod.ts";
 import type { CallDependencies, CallPlan } from "./attempts.ts";
-import type { CallPeriod } from "./awaited_calls.ts";
+import type { AwaitedCall } from "./awaited_calls.ts";
 import type { MethodOutcomes } from "./outcomes.ts";
 
 /** Reports one call. Create it in the caller's async context, because attempts may start in another. */
@@ -23,12 +23,12 @@ export class CallReport {
   readonly #counts: CallDependencies["counts"] | undefined;
   /** Undefined too for a part of a hedged call, which counts as a whole. */
   readonly #outcomes: MethodOutcomes | undefined;
-  /** Undefined for a call that may never end, or is the runtime's. */
-  readonly #period: CallPeriod | undefined;
+  readonly #awaited: AwaitedCall | undefined;
   #span: Span | undefined;
   #isOpen = true;
 
-  constructor(deps: CallDependencies, { target, node, hedge }: CallPlan, isCounted: boolean) {
+  constructor(deps: CallDependencies, plan: CallPlan, isCounted: boolean) {
+    const { target, node, hedge } = plan;
     const { tracing, counts } = deps;
     this.#deps = deps;
     this.#target = target;
@@ -37,10 +37,7 @@ export class CallReport {
       counts.made++;
       counts.open++;
     }
-    if (isCounted && !target.streaming && !target.isLongPoll) {
-      this.#period = deps.awaitedCalls.current;
-      this.#period.open++;
-    }
+    this.#awaited = deps.awaitedCalls.add(plan);
     const isHidden = target.method === controlMethod || target.method === changesMethod;
     if (target.isCounted && hedge === undefined && !isHidden) {
       this.#outcomes = deps.outcomes.of(target);
@@ -81,7 +78,7 @@ export class CallReport {
     if (!this.#isOpen) return;
     this.#isOpen = false;
     if (this.#counts !== undefined) this.#counts.open--;
-    if (this.#period !== undefined) this.#period.open--;
+    if (this.#awaited !== undefined) this.#deps.awaitedCalls.delete(this.#awaited);
     if (this.#outcomes !== undefined) this.#outcomes.calls++;
   }
 

@@ -9,12 +9,17 @@
  * Labels come only from definitions and the table of error codes, so no caller can add a series.
  */
 import type { MethodStatistics, MetricFamily, MetricSample } from "../../../../core/mod.ts";
+import { failureCodes } from "../../../shared/calls/failed_calls.ts";
 import { Histogram, histogramValue, RecentDurations } from "../../../shared/network/latency.ts";
 
 /** The number of calls per millisecond that are always timed. */
 const timedEachMs = 8;
 /** A prime, so that sampling does not align with any batch size. */
 const stride = 31;
+/** A method keeps failing after as many failures in a row as open a caller's circuit breaker. */
+const lastingFailures = 5;
+/** Health forgets the failures of a method that has had no call for this long, in ms. */
+const forgetMs = 5 * 60_000;
 const noDurations = histogramValue(new Histogram());
 
 /** The counts of one method. */
@@ -23,6 +28,8 @@ export class MethodMeter {
   #durations: { readonly all: Histogram; readonly recent: RecentDurations } | undefined;
   #calls = 0;
   #active = 0;
+  #failuresInARow = 0;
+  #latestFailure: string | undefined;
   #sinceMs = -Infinity;
   #timed = 0;
   #skipped = 0;
@@ -55,17 +62,22 @@ export class MethodMeter {
     this.#active--;
     if (code === undefined) this.#calls++;
     else this.fail(code);
+    if (code === undefined || code === "application") this.#failuresInARow = 0;
+    else if (failureCodes.includes(code) && !this.#isLongPoll) {
+      this.#failuresInARow++;
+      this.#latestFailure = code;
+    }
+  }
+
+  /** True if the latest calls have all failed, and the last one with `internal`. */
+  keepsFailing(nowMs: number): boolean {
+    return this.#failuresInARow >= lastingFailures && this.#latestFailure === "internal" &&
+      nowMs - this.#sinceMs < forgetMs;
   }
 
   /** True if a call is running, unless the method is known to take at most `limitMs`. */
   mayRunLongerThan(limitMs: number): boolean {
     return this.#active > 0 && (this.#longestMs ?? Infinity) > limitMs;
-  }
-
-  /** True unless most of the method's recent calls are known to have taken at most `limitMs`. */
-  usuallyRunsLongerThan(limitMs: number, nowMs: number): boolean {
-    const [medianMs] = this.#durations?.recent.percentilesMs([0.5], nowMs) ?? [];
-    return (medianMs ?? Infinity) > limitMs;
   }
 
   /** Ends a call without counting it. */
@@ -95,6 +107,7 @@ export class MethodMeter {
     return {
       calls: this.#calls,
       errors: { ...this.#errors },
+      ...this.#failuresInARow > 0 && { failuresInARow: this.#failuresInARow },
       active: this.#active,
       seconds: this.#durations === undefined ? noDurations : histogramValue(this.#durations.all),
       p50Ms,

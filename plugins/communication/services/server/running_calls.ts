@@ -1,5 +1,7 @@
-/** Finds the incoming calls that an operator's restart waits for. */
-import { controlMethod, type Host, type RunningWork } from "../../../../core/mod.ts";
+/** Decides which incoming calls an operator's restart waits for, and which it keeps out. */
+import type { MessageFields } from "@mycnet/protocols/frame";
+import { controlMethod, type Failure, isTable, type RunningWork } from "../../../../core/mod.ts";
+import { keyedHandlerMs } from "../../../shared/calls/keyed.ts";
 import { isLongPollOf } from "../long_polls.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 import type { ServedCall } from "./served_call.ts";
@@ -17,24 +19,23 @@ export function workOf({ method: { service, name } }: ServedCall): RunningWork {
   return { kind: "call", name: `${service.name}/${name}` };
 }
 
-/**
- * Returns a function that lists the calls that run now, until they have ended. A sole server keeps
- * getting calls, and is never idle. So a later call counts only if the drain might cut it off: it
- * has run for `longMs`, or its method usually takes that long.
- */
-export function watchRunningCalls(
-  host: Pick<Host, "now">,
-  calls: () => readonly ServedCall[],
-  mayTakeLong: (call: ServedCall) => boolean,
-  longMs: number,
-): () => RunningWork[] {
-  const seenAt = new WeakMap(calls().map((it) => [it, -Infinity]));
-  return () => {
-    const nowMs = host.now();
-    const byMethod = new Map<unknown, boolean>();
-    const isLong = (call: ServedCall): boolean =>
-      nowMs - seenAt.getOrInsert(call, nowMs) >= longMs ||
-      byMethod.getOrInsertComputed(workOf(call).name, () => mayTakeLong(call));
-    return calls().filter(isLong).map(workOf);
-  };
+/** True if a method's calls run a handler of the application. The runtime answers the others. */
+export function runsHandler(method: ServedMethod): boolean {
+  return doesWork(method) && !isTable(method.service) && !("workflowMethods" in method.service);
 }
+
+/** Returns how long the handler of a new call may run, in ms. */
+export function handlerLimitMs(method: ServedMethod, fields: MessageFields): number {
+  const { deadlineMs = Infinity, idempotencyKey } = fields;
+  const isKeyed = idempotencyKey !== undefined && !method.isSession;
+  return isKeyed ? Math.max(deadlineMs, keyedHandlerMs) : deadlineMs;
+}
+
+/** The answer to a long call while a restart waits. Its caller tries again until its deadline. */
+export const restartRefusal: Failure = {
+  code: "unavailable",
+  message: "this node is about to restart or leave, and starts no call that may take long",
+  mayHaveRun: false,
+  details: { reason: "restart_waits" },
+  remedy: "Try again after the restart, or serve it on a second node.",
+};

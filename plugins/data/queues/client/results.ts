@@ -58,7 +58,7 @@ export class Results {
       ? undefined
       : host.after(timeoutMs, () => waiter.reject(timeoutError(id, timeoutMs)));
     this.#waiters.add(waiter);
-    this.#connection.countResultWait(this.#queue, 1);
+    using _awaited = this.#connection.awaitedQueues.add(this.#queue);
     void this.#pollSoon();
     try {
       return await waiter.promise;
@@ -70,7 +70,6 @@ export class Results {
   /** Also aborts its long poll, if no other waiter needs that. */
   #removeWaiter(waiter: Waiter): void {
     this.#waiters.delete(waiter);
-    this.#connection.countResultWait(this.#queue, -1);
     const { poll } = waiter;
     if (poll === undefined) return;
     poll.waiterCount--;

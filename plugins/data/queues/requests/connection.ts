@@ -27,6 +27,7 @@ import { formatTraceparent, Tracing } from "../../../shared/calls/tracing.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import { queuesEnabled } from "../../../shared/shards/internal_types.ts";
 import type { Shards } from "../../shards/contract.ts";
+import { AwaitedResults } from "../../../shared/node/running_work.ts";
 import { EngineClient, requestMs } from "../../shards/requests/engine_client.ts";
 import type { RequestAnswer, RequestInput } from "../../shards/requests/type_shards.ts";
 import { labelRequest, queuesType, type Requests } from "./wire.ts";
@@ -46,11 +47,11 @@ export class Connection implements Disposable {
   readonly signal: AbortSignal;
   readonly tracing: Tracing = new Tracing();
   readonly deadlines: Deadlines;
+  /** The queues of the jobs whose results this node waits for. */
+  readonly awaitedQueues: AwaitedResults = new AwaitedResults();
   readonly #providers: Providers;
   /** The work that a drain waits for. */
   readonly #unfinished = new Set<Promise<void>>();
-  /** How many calls of `result` wait, by queue. */
-  readonly #resultWaits = new Map<string, number>();
   #isDraining = false;
   /** True once the full nodes are known to host the queues. */
   #isEnabled = false;
@@ -69,18 +70,6 @@ export class Connection implements Disposable {
   get trace(): string | undefined {
     const context = this.tracing.outgoing();
     return context && formatTraceparent(context);
-  }
-
-  /** Counts a call of `result` that begins (1) or ends (-1). */
-  countResultWait(queue: string, change: 1 | -1): void {
-    const count = (this.#resultWaits.get(queue) ?? 0) + change;
-    if (count === 0) this.#resultWaits.delete(queue);
-    else this.#resultWaits.set(queue, count);
-  }
-
-  /** True while code on this node waits for the result of a job of that queue. */
-  awaitsResultOf(queue: string): boolean {
-    return this.#resultWaits.has(queue);
   }
 
   /**

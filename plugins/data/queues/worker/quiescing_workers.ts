@@ -6,7 +6,7 @@
  * that no other node can run, and would then never finish. So a queue's only worker goes on while
  * its own node awaits a result of that queue.
  */
-import { anySignal } from "../../../../core/mod.ts";
+import { anySignal, type RestartWait } from "../../../../core/mod.ts";
 import { QuiesceState } from "../../../shared/node/running_work.ts";
 import type { Connection } from "../requests/connection.ts";
 
@@ -29,13 +29,13 @@ export class QuiescingWorkers {
   /** True if the workers of a queue must take no jobs. */
   holdsBack(queue: string): boolean {
     if (!this.#state.isActive) return false;
-    const isNeededHere = this.#soleQueues.has(queue) && this.#connection.awaitsResultOf(queue);
+    const isNeededHere = this.#soleQueues.has(queue) && this.#connection.awaitedQueues.has(queue);
     return !isNeededHere;
   }
 
   /** Holds the workers of these queues back until the signal aborts. */
-  begin(queues: readonly string[], signal: AbortSignal): void {
-    this.#state.add(signal);
+  begin(queues: readonly string[], signal: AbortSignal, wait: RestartWait): void {
+    this.#state.add(signal, wait);
     const ends = anySignal(signal, this.#connection.signal);
     for (const queue of new Set(queues)) void this.#followWorkers(queue, ends);
   }

@@ -68,6 +68,8 @@ const maxBlockedMs = 60_000;
 /** The pauses after a failed batch. They are short, because all shards wait for them. */
 const batchRetries = { ...retries, cap: 1000 };
 const defaultTimeout = "30m";
+/** How often a consumer that a restart holds back checks whether it may go on, in ms. */
+const heldCheckMs = 250;
 /** The size of the pages of all shards together, and of a batch, in bytes. */
 const roundBytes = 4 * 1024 * 1024;
 const maxBatchChanges = 1000;
@@ -90,6 +92,8 @@ export interface FeedDependencies {
   /** The counts of losses with which this process has ended its previous feed. */
   readonly knownLosses: LossCounts;
   readonly clusterId: FollowContext["clusterId"];
+  /** False if a callback with this timeout would prolong the wait of a restart. */
+  mayStart(timeoutMs: number): boolean;
   /** Aborts the signal, and has a new listing start. */
   restart(): void;
   /** Aborts the signal, and lets the next candidate run the consumer. */
@@ -112,6 +116,11 @@ export function isFaultOfNode(error: unknown): boolean {
   return codeOf(error) === "permission_denied" || statedReason(error) === "newer_state";
 }
 
+/** Returns how long a consumer's callback may take, in ms. */
+function timeoutMsOf(consumer: Consumer): number {
+  return parseDuration(consumer.timeout ?? defaultTimeout);
+}
+
 /** Returns the size of a page if so many shards share `roundBytes`. None gets over an eighth. */
 function pageBytesAmong(shardCount: number): number {
   return Math.ceil(roundBytes / Math.max(8, shardCount));
@@ -122,6 +131,8 @@ export class Feed {
   readonly shards: readonly FeedShard[];
   /** Settles when the last callback has, which may be long after its timeout. */
   lastCallback: Promise<unknown> = Promise.resolve();
+  /** While a callback runs: the time of its timeout. */
+  busyUntilMs: number | undefined;
   readonly #dependencies: FeedDependencies;
   /** The shards whose pages wait for the handler, the oldest first. */
   readonly #pending = new Set<FeedShard>();
@@ -458,9 +469,10 @@ export class Feed {
 
   /** One turn of the deliverer: runs the announcement, or the handler on the next batch. */
   async #deliver(): Promise<void> {
-    const { host, signal } = this.#dependencies;
+    const { host, consumer, signal, mayStart } = this.#dependencies;
     const isOffered = () => this.#announcement === "offered";
     await this.#arrivals.until(() => this.#pending.size > 0 || isOffered(), signal);
+    if (!mayStart(timeoutMsOf(consumer))) return await host.sleep(heldCheckMs, signal);
     if (isOffered()) return await this.#announce();
     const batch = this.#nextBatch();
     try {
@@ -638,9 +650,10 @@ export class Feed {
 
   /** Runs the handler or the announcement. At its timeout, this node gives the consumer up. */
   async #runCallback(callback: () => unknown, onTimeout: (error: Error) => void): Promise<void> {
-    const { host, consumer: { timeout = defaultTimeout }, signal, resign } = this.#dependencies;
-    const timeoutMs = parseDuration(timeout);
+    const { host, consumer, signal, resign } = this.#dependencies;
+    const timeoutMs = timeoutMsOf(consumer);
     const result = Promise.resolve(callback());
+    this.busyUntilMs = host.now() + timeoutMs;
     this.lastCallback = result.catch(() => {});
     await raceTimeout(host, timeoutMs, result, () => {
       const message = `the consumer has not returned within its timeout of ${timeoutMs} ms`;
@@ -648,7 +661,7 @@ export class Feed {
       onTimeout(new MycnetError("timeout", message, { remedy }));
       // The callback may still write, so its retry needs a higher epoch to fence it off.
       resign();
-    });
+    }).finally(() => this.busyUntilMs = undefined);
     // A callback that has seen the signal may have returned before its work was done.
     signal.throwIfAborted();
   }

@@ -21,15 +21,18 @@ import {
   errorFields,
   type HealthReport,
   healthSources,
+  holders,
   type Leadership,
   metricFamilies,
   MycnetError,
   raceTimeout,
   RateLimitedLogger,
+  type RunningWork,
   type SessionDefinition,
   textOf,
 } from "../../../../core/mod.ts";
 import { joinProblems } from "../../../shared/node/join_problems.ts";
+import { QuiesceState } from "../../../shared/node/running_work.ts";
 import { layoutId, layoutsOf } from "../../../shared/shards/layout.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { claimShards, type ShardClaims } from "./claims.ts";
@@ -62,7 +65,7 @@ interface Running {
   /** The counts of crashes with which its previous feed on this node has ended. */
   knownLosses: LossCounts;
   /** Its feed, or why that cannot start. */
-  state: Partial<Pick<Feed, "failure" | "isFlowing" | "remedy">>;
+  state: Partial<Pick<Feed, "failure" | "isFlowing" | "remedy" | "busyUntilMs">>;
 }
 
 /** The consumers of one node. */
@@ -70,6 +73,7 @@ export class Follower {
   readonly #scope: HistoryScope;
   readonly #open: OpenShards<HistoryShards>;
   readonly #log: RateLimitedLogger;
+  readonly #quiescing = new QuiesceState();
   #clusterId: string | undefined;
   readonly #running = new Map<Consumer, Running>();
 
@@ -78,6 +82,14 @@ export class Follower {
     this.#open = open;
     this.#log = new RateLimitedLogger(scope.host);
     scope.contribute(healthSources, () => this.#health());
+    scope.contribute(holders, {
+      stage: "work",
+      holdings: () => [],
+      quiesce: (signal, wait) => {
+        this.#quiescing.add(signal, wait);
+        return () => this.#runningBatches();
+      },
+    });
     scope.contribute(metricFamilies, {
       name: "mycnet_sessions_consumer_failures_total",
       help:
@@ -163,6 +175,7 @@ export class Follower {
       signal,
       isFromStart,
       onFailure,
+      mayStart: (timeoutMs) => this.#quiescing.mayStart(timeoutMs),
       restart,
       clusterId: () => this.#readClusterId(signal),
       onSetAside: (key, cause) => this.#noteSetAside(running, key, cause),
@@ -246,6 +259,13 @@ export class Follower {
       ...errorFields(cause),
       key,
     });
+  }
+
+  #runningBatches(): RunningWork[] {
+    const nowMs = this.#scope.host.now();
+    return [...this.#running.values()].flatMap(({ consumer: { name }, state: { busyUntilMs } }) =>
+      busyUntilMs === undefined ? [] : { kind: "callback", name, leftMs: busyUntilMs - nowMs }
+    );
   }
 
   #health(): HealthReport {

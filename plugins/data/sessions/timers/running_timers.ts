@@ -4,14 +4,15 @@
  */
 import { type Holder, type Host, raceTimeout } from "../../../../core/mod.ts";
 import { type ReloadGate, ReloadGates } from "../../../shared/node/reload_gate.ts";
-import { reportAborted } from "../../../shared/node/running_work.ts";
+import { QuiesceState, reportAborted } from "../../../shared/node/running_work.ts";
 
 /** The timers that run on this node, of all types. */
 export class RunningTimers {
   readonly #gate: ReloadGate;
   readonly #host: Host;
-  /** Holds the function that ends each running timer. */
-  readonly #running = new Set<() => void>();
+  /** The function that ends each running timer, and the time at which its handler must end. */
+  readonly #running = new Map<() => void, number>();
+  readonly #quiescing = new QuiesceState();
   #isStopping = false;
   #onIdle: (() => void) | undefined;
 
@@ -28,9 +29,13 @@ export class RunningTimers {
     stage: "work",
     holdings: () => [],
     isBusy: () => this.#running.size > 0,
-    quiesce: () => {
-      const earlier = new Set(this.#running);
-      return () => [{ kind: "session timer", count: earlier.intersection(this.#running).size }];
+    quiesce: (signal, wait) => {
+      this.#quiescing.add(signal, wait);
+      return () =>
+        Array.from(this.#running.values(), (untilMs) => ({
+          kind: "session timer",
+          leftMs: untilMs - this.#host.now(),
+        }));
     },
   }, {
     stage: "output",
@@ -58,13 +63,22 @@ export class RunningTimers {
     return this.#isStopping;
   }
 
+  /** False if a timer with this timeout would prolong the wait of a restart. */
+  mayStart(timeoutMs: number): boolean {
+    return this.#quiescing.mayStart(timeoutMs);
+  }
+
   /** Counts a timer while `fire` runs, and then until its outcome is committed or lost. */
-  async track<T>(fire: () => Promise<T>, committed: () => Promise<unknown>): Promise<T> {
+  async track<T>(
+    timeoutMs: number,
+    fire: () => Promise<T>,
+    committed: () => Promise<unknown>,
+  ): Promise<T> {
     const end = (): void => {
       this.#running.delete(end);
       if (this.#running.size === 0) this.#onIdle?.();
     };
-    this.#running.add(end);
+    this.#running.set(end, this.#host.now() + timeoutMs);
     try {
       return await this.#gate.run(fire);
     } finally {

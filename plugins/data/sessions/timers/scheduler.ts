@@ -73,7 +73,7 @@ import { TimerLosses } from "./timer_losses.ts";
 
 /** The number of a shard's rows that are handled at a time. */
 const maxActive = 128;
-/** The most rows that wait aside for their deletion. Each scan has to skip them. */
+/** The most rows that wait aside for their deletion or a restart. Each scan has to skip them. */
 const maxWaiting = 10_000;
 /** The shortest time between two scans, in ms. */
 const scanGapMs = 10;
@@ -112,6 +112,8 @@ type FollowUp =
   | { readonly kind: "isolate"; readonly isolation: Isolation }
   /** Its handler has timed out but still runs, and is blamed for a crash until `ended` settles. */
   | { readonly kind: "awaitHandler"; readonly ended: Promise<void> }
+  /** Its timer may take long, and the node is about to restart. */
+  | { readonly kind: "awaitRestart" }
   /** It has expired, but sessions may not be deleted for now. */
   | { readonly kind: "awaitDeletion" };
 
@@ -225,6 +227,9 @@ export class Scheduler implements TermPart {
       if (suspectSlot !== undefined) followUp = await this.#handleSession(key!, suspectSlot);
       if (followUp.kind === "awaitHandler") await this.#waitAside(followUp.ended);
       if (followUp.kind === "awaitDeletion") await this.#untilMayDelete();
+      if (followUp.kind === "awaitRestart") {
+        await this.#waitAsideIfRoom(this.#host.sleep(retryMs, term.primary.signal));
+      }
       // The row stays active until its change is committed, or the next scan would find it again.
       await this.#untilCommitted();
     } catch (error) {
@@ -252,7 +257,11 @@ export class Scheduler implements TermPart {
       }
     };
     this.#deletionPoll ??= poll().finally(() => this.#deletionPoll = undefined);
-    await (this.#waiting < maxWaiting ? this.#waitAside(this.#deletionPoll) : this.#deletionPoll);
+    await this.#waitAsideIfRoom(this.#deletionPoll);
+  }
+
+  #waitAsideIfRoom(promise: Promise<void>): Promise<void> {
+    return this.#waiting < maxWaiting ? this.#waitAside(promise) : promise;
   }
 
   /** Waits without holding up other rows. */
@@ -327,7 +336,7 @@ export class Scheduler implements TermPart {
    * @param suspectSlot is given on a second call, after the first has returned `isolate`.
    */
   async #handleSession(key: string, suspectSlot?: SuspectSlot): Promise<FollowUp> {
-    const { term, calls: { expiry }, runningTimers } = this.#dependencies;
+    const { type, term, calls: { expiry }, runningTimers } = this.#dependencies;
     using _timerSlot = await this.#lockWithSlot(key);
     try {
       // The commit proves that this node is still the primary, even if its process was paused.
@@ -352,15 +361,21 @@ export class Scheduler implements TermPart {
         this.losses.park(key, timer);
         return nothing;
       }
+      const timeoutMs = parseDuration(type.methods.get(timer.method)?.timeout ?? defaultTimeoutMs);
+      if (!runningTimers.mayStart(timeoutMs)) return { kind: "awaitRestart" };
       const isolation = isolationOf(lossesOf(timer)?.count);
       if (isolation !== undefined && isolation !== suspectSlot?.isolation) {
         return { kind: "isolate", isolation };
       }
       if (this.losses.mustRecord(timer)) {
         const fire = () => this.#fireRecorded(key, record, timer, suspectSlot);
-        return await runningTimers.track(fire, this.#untilCommitted);
+        return await runningTimers.track(timeoutMs, fire, this.#untilCommitted);
       }
-      await runningTimers.track(() => this.#fire(key, record, timer), this.#untilCommitted);
+      await runningTimers.track(
+        timeoutMs,
+        () => this.#fire(key, record, timer),
+        this.#untilCommitted,
+      );
       return nothing;
     } finally {
       term.locks.release(key);

@@ -173,6 +173,7 @@ async function sendRequest(
   { name, value, start }: SignalRequest,
   { idempotencyKey, timeout = requestMs, signal, metadata }: SessionCallOptions,
 ): Promise<unknown> {
+  using _awaited = connection.awaitedRuns.add(runLabel(run.name, run.id));
   const untilMs = connection.host.now() + parseDuration(timeout);
   const options = { idempotencyKey, timeout, signal, metadata };
   const { ticket } = start === undefined
@@ -226,6 +227,7 @@ async function startAndWait(
   start: { readonly input: unknown; readonly version: number },
   options: WaitOptions & Pick<SessionCallOptions, "metadata">,
 ): Promise<RunOutcome> {
+  using _awaited = connection.awaitedRuns.add(runLabel(run.name, run.id));
   const { signal, metadata } = options;
   const timeoutMs = timeoutMsOf(options);
   const sinceMs = connection.host.now();
@@ -255,6 +257,7 @@ async function waitForEnd(
   signal: AbortSignal | undefined,
   sinceMs?: number,
 ): Promise<RunOutcome> {
+  using _awaited = connection.awaitedRuns.add(runLabel(run.name, run.id));
   const spentMs = sinceMs === undefined ? 0 : connection.host.now() - sinceMs;
   // A wait inside a handler also ends with that handler's call. Both limits count from `sinceMs`.
   const callLimitMs = spentMs + (currentCall()?.deadline() ?? Infinity);

@@ -5,8 +5,8 @@ import {
   type MetricFamily,
   raceTimeout,
   type ReadinessProbe,
+  type RunningWork,
   type WorkflowDefinition,
-  type WorkList,
 } from "../../../../core/mod.ts";
 import { healthOf } from "../../../shared/node/health.ts";
 import { reportAborted } from "../../../shared/node/running_work.ts";
@@ -73,17 +73,11 @@ export class WorkflowHost {
     return parts.isDraining ? this.#isFinishing : parts.attempts.size > 0;
   }
 
-  /**
-   * Returns a function that counts how many of the steps that run now have not ended. Later steps
-   * are left out: a node that quiesces still starts them, since no other node could run them.
-   */
-  watchSteps(): WorkList {
-    const { attempts } = this.#dependencies.parts;
-    const earlier = new Set(attempts);
-    return () => [{
-      kind: "workflow step",
-      count: [...attempts].filter((it) => earlier.has(it)).length,
-    }];
+  /** Lists the attempts that a restart waits for. */
+  runningSteps(): RunningWork[] {
+    const { attempts, host } = this.#dependencies.parts;
+    const nowMs = host.now();
+    return Array.from(attempts.values(), (it) => ({ kind: "workflow step", leftMs: it - nowMs }));
   }
 
   /** Starts no more attempts, and waits for those that run. */
@@ -94,7 +88,7 @@ export class WorkflowHost {
     if (this.#workflows.size === 0) return;
     for (const workflow of this.#workflows.values()) workflow.noteStop();
     this.#isFinishing = parts.attempts.size > 0;
-    const stored = Promise.allSettled(parts.attempts)
+    const stored = Promise.allSettled(parts.attempts.keys())
       .then(() => Promise.all(this.#workflows.values().map((it) => it.committed())));
     const giveUp = (): void =>
       reportAborted(parts.host, [{ kind: "workflow step", count: parts.attempts.size }]);

@@ -17,6 +17,7 @@ import { standaloneRefusal } from "../../../shared/node/standalone.ts";
 import type { Shards } from "../../shards/contract.ts";
 import { ownQuery, QueryAdmission } from "../../shards/queries/query_admission.ts";
 import { EngineClient, requestMs } from "../../shards/requests/engine_client.ts";
+import { AwaitedResults } from "../../../shared/node/running_work.ts";
 import type { RequestAnswer, RequestInput } from "../../shards/requests/type_shards.ts";
 import { anyShardKey, defaultShards, historyKeyOf, wholeShardKeyOf } from "../state/shard_keys.ts";
 import { numberAt } from "./bulk_wire.ts";
@@ -49,6 +50,8 @@ export class Connection {
   readonly host: Host;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
+  /** The runs whose results or replies this node waits for, by `runLabel`. */
+  readonly awaitedRuns: AwaitedResults = new AwaitedResults();
   readonly #providers: Providers;
   readonly #admission: QueryAdmission;
   readonly #clients = new Map<string, EngineClient<Requests>>();

@@ -5,9 +5,10 @@
  * knows of every attempt that may have taken effect: its `progress.node` is still set. An attempt
  * that may have crashed earlier hosts first waits for a slot for such _suspects_.
  */
-import { inContext, textOf } from "../../../../core/mod.ts";
+import { inContext, parseDuration, textOf, transactionLimits } from "../../../../core/mod.ts";
 import { parseTraceparent } from "../../../shared/calls/tracing.ts";
 import type { Suspect, SuspectSlot } from "../../../shared/calls/suspects.ts";
+import { runLabel } from "../state/records.ts";
 import {
   type AttemptEnd,
   isolationOfAttempt,
@@ -21,6 +22,9 @@ import { holdAfterRestore } from "./restores.ts";
 import { RunningAttempt } from "./running_attempt.ts";
 import { isUndo, releaseWhenCommitted, type Task, type TaskOwner } from "./task.ts";
 
+/** How often an attempt that a restart holds back checks whether it may start, in ms. */
+const heldCheckMs = 250;
+
 /** Runs a task's next attempt, and stores how it ended. */
 export async function runAttempt(owner: TaskOwner, task: Task): Promise<void> {
   const { shard, store, workflow: { parts } } = owner;
@@ -29,6 +33,11 @@ export async function runAttempt(owner: TaskOwner, task: Task): Promise<void> {
   // After a restore, a transaction that could take effect twice, or be undone twice, becomes stuck.
   const isStuckAfterRestore = holdAfterRestore(owner, task);
   if (isStuckAfterRestore) return;
+  const limitMs = limitMsOf(task);
+  while (isHeldByRestart(owner, task, limitMs)) {
+    await parts.host.sleep(heldCheckMs, shard.signal).catch(() => {});
+    if (owner.isClosed || parts.isDraining) return;
+  }
   const isolation = isolationOfAttempt(task, task.progress.attempts + 1);
   let slot: SuspectSlot | undefined;
   if (isolation !== undefined) {
@@ -38,9 +47,8 @@ export async function runAttempt(owner: TaskOwner, task: Task): Promise<void> {
   }
   // A planned move of the shard waits until this is disposed of.
   const moveBlocker = await shard.startWork(isRepeatable(task));
-  const ended = owner.isClosed || parts.isDraining
-    ? Promise.resolve()
-    : storeAndRun(owner, task, slot);
+  const isPutOff = owner.isClosed || parts.isDraining || isHeldByRestart(owner, task, limitMs);
+  const ended = isPutOff ? Promise.resolve() : storeAndRun(owner, task, slot);
   // A move or stop must wait for the outcome to be appended. The body need not.
   const appended = ended.then(() => store.appended()).catch(() => {});
   const released = appended.then(() => {
@@ -48,8 +56,23 @@ export async function runAttempt(owner: TaskOwner, task: Task): Promise<void> {
     moveBlocker[Symbol.dispose]();
     if (slot !== undefined) releaseWhenCommitted(store, slot);
   });
-  parts.attempts.add(released); // A stop of the node waits for these.
+  parts.attempts.set(released, parts.host.now() + limitMs); // A stop of the node waits for these.
   await ended;
+}
+
+/** Returns how long an attempt may take, in ms. */
+function limitMsOf({ spec: { kind, options } }: Task): number {
+  if (options?.timeout !== undefined) return parseDuration(options.timeout);
+  return kind === "transaction" ? transactionLimits.defaultTimeoutMs : Infinity;
+}
+
+/** True if an attempt would prolong a restart's wait, and nothing on this node may await its run. */
+function isHeldByRestart({ workflow, record }: TaskOwner, task: Task, limitMs: number): boolean {
+  const { quiescing, connection: { awaitedRuns } } = workflow.parts;
+  if (quiescing.mayStart(limitMs) || isUnwanted(record, task)) return false;
+  // A child does not know its grandparents, so it may belong to any awaited run.
+  if (record.parent !== undefined && !awaitedRuns.isEmpty) return false;
+  return !awaitedRuns.has(runLabel(workflow.name, record.id));
 }
 
 /** Commits the start of the attempt, and then runs it. */

@@ -9,6 +9,7 @@
  * A task's `abort` gives up its attempt at once. Its `interrupt` only asks the attempt to stop, and
  * the outcome still counts.
  */
+import type { ChurnMap } from "@mycnet/protocols/churn-map";
 import type {
   AbortOptions,
   AsyncContext,
@@ -22,7 +23,7 @@ import type {
   WorkflowDefinition,
   WorkflowRun,
 } from "../../../../core/mod.ts";
-import type { ChurnSet } from "../../../shared/collections/churn_set.ts";
+import type { QuiesceState } from "../../../shared/node/running_work.ts";
 import type { Period } from "../../shared/partial_restores.ts";
 import type { EngineShard } from "../../shards/engines/engine.ts";
 import type { Isolation, Suspects, SuspectSlot } from "../../../shared/calls/suspects.ts";
@@ -126,8 +127,10 @@ export interface NodeParts {
   undonePeriods: readonly Period[];
   /** The tokens of the transaction steps that may commit. */
   readonly commitTokens: Set<string>;
-  /** The attempts that a drain waits for. */
-  readonly attempts: ChurnSet<Promise<unknown>>;
+  /** The attempts that a drain or restart waits for, each with the time at which it must end. */
+  readonly attempts: ChurnMap<Promise<unknown>, number>;
+  /** Keeps long attempts waiting while the node is about to restart. */
+  readonly quiescing: QuiesceState;
   /** Keeps attempts waiting while a plugin restarts. */
   readonly gate: ReloadGate;
   isDraining: boolean;

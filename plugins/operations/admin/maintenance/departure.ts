@@ -10,8 +10,6 @@ import {
   type Coordination,
   type Holder,
   type Holding,
-  type Host,
-  type LiveList,
   type Lock,
   MycnetError,
   type NodeControl,
@@ -33,7 +31,7 @@ import {
   tryHandOver,
 } from "../../../../core/node/handover.ts";
 import { takeLock } from "../../../shared/coordination/locks.ts";
-import { Quiescence } from "./quiescence.ts";
+import { Quiescence, type QuiescingNode, waitForWork } from "./quiescence.ts";
 
 /** The longest text in a node's report. */
 export const maxText = 4096;
@@ -43,8 +41,7 @@ const turnLock = "mycnet.leave";
 const lingerMs = 2000;
 
 /** The dependencies of {@linkcode Departure}. */
-export interface DepartureDependencies {
-  readonly host: Host;
+export interface DepartureDependencies extends QuiescingNode {
   /** This node's id. */
   readonly id: string;
   /** The drain timeout, in ms. */
@@ -52,7 +49,6 @@ export interface DepartureDependencies {
   /** How long running work may delay the handover, in ms. */
   readonly waitMs: number;
   readonly engines: Iterable<Coordination>;
-  readonly holders: LiveList<Holder>;
   readonly control: Pick<NodeControl, "reloading">;
   /** Aborts when the node stops, or a reload restarts its maintenance. */
   readonly stopped: AbortSignal;
@@ -123,7 +119,7 @@ export class Departure {
       },
     })));
     this.#refuseIfBlocked();
-    if (waitMs > 0) await this.#finishWork(stack.use(new Quiescence(host, holders)));
+    if (waitMs > 0) await this.#finishWork(stack.use(new Quiescence(this.#dependencies)));
     const turn = await this.#takeTurn();
     stack.defer(() => void turn?.release().catch(() => {})); // It may have to wait for a quorum.
     this.#refuseIfBlocked();
@@ -151,15 +147,15 @@ export class Departure {
     const { host } = this.#dependencies;
     const { signal } = this.#cancelled;
     this.#phase = "quiesce";
-    this.#runningWork = await quiescence.runningWork();
-    while (this.#runningWork !== undefined && host.now() < this.#waitUntilMs) {
-      await host.sleep(holdingsCheckMs, signal);
-      this.#runningWork = await quiescence.runningWork();
-    }
-    signal.throwIfAborted();
+    const work = await waitForWork({
+      host,
+      signal,
+      untilMs: () => this.#waitUntilMs,
+      findWork: (waitMs) => quiescence.runningWork(waitMs),
+      onWork: (work) => void (this.#runningWork = work),
+    });
     this.#phase = "turn";
-    if (this.#runningWork === undefined) return;
-    host.log.warn("The node leaves although work still runs", { work: this.#runningWork });
+    if (work !== undefined) host.log.warn("The node leaves although work still runs", { work });
   }
 
   /** Without turns, two nodes of which only one can go would both be refused. No data depends on it. */

@@ -32,6 +32,7 @@ import {
 } from "../../../../core/node/handover.ts";
 import { explainUnhandled } from "../missing_plugin.ts";
 import { Departure, type DepartureDependencies, maxText } from "./departure.ts";
+import { countCalls, maxMethods } from "./failing_calls.ts";
 import type { QuiescenceLease } from "./quiescence.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import { decodeAs } from "../../../shared/encoding/decoding.ts";
@@ -56,7 +57,7 @@ const requestSchema = z.lazy(() =>
     z.object({ do: z.literal("drain"), timeout }),
     z.object({ do: z.literal("restart"), turn: turn.optional() }),
     z.object({ do: z.literal("leave"), force: z.boolean(), waitMs: z.number().min(0).optional() }),
-    z.object({ do: z.literal("quiesce"), turn, ms }),
+    z.object({ do: z.literal("quiesce"), turn, ms, waitMs: z.number().min(0).optional() }),
     z.object({ do: z.literal("stay") }),
     z.object({ do: z.literal("hold"), turn, ms }),
   ])
@@ -79,6 +80,12 @@ const reportSchema = z.lazy(() =>
     onlyBreaksCallers: z.literal(true).optional(),
     services: texts,
     calls: texts.optional(),
+    methods: z.array(z.object({
+      name: z.string().max(maxText),
+      calls: z.int().min(0),
+      failures: z.int().min(0),
+      isFailing: z.boolean(),
+    })).max(maxMethods).optional(),
     owes: z.string().max(maxText).optional(),
     awaitsRedundancy: z.literal(true).optional(),
     withoutRedundancy: z.string().max(maxText).optional(),
@@ -154,9 +161,9 @@ export class NodeMaintenance implements Maintenance {
     await this.#dispatch(id, { do: "restart", turn });
   }
 
-  async quiesce(id: string, turn: string, ms: number): Promise<NodeReport> {
-    if (id === this.#deps.self.id) return await this.#quiesce(turn, ms);
-    return readReport(await this.#ask(id, { do: "quiesce", turn, ms }));
+  async quiesce(id: string, turn: string, ms: number, waitMs?: number): Promise<NodeReport> {
+    if (id === this.#deps.self.id) return await this.#quiesce(turn, ms, waitMs);
+    return readReport(await this.#ask(id, { do: "quiesce", turn, ms, waitMs }));
   }
 
   /** Makes a node leave. A long handover goes on after this resolves: see its report. */
@@ -213,13 +220,13 @@ export class NodeMaintenance implements Maintenance {
 
   #handle(asked: MaintenanceRequest, by: string): NodeReport | Promise<NodeReport> {
     if (asked.do === "leave") return this.#leave(asked, by);
-    if (asked.do === "quiesce") return this.#quiesce(asked.turn, asked.ms);
+    if (asked.do === "quiesce") return this.#quiesce(asked.turn, asked.ms, asked.waitMs);
     return this.#execute(asked, by);
   }
 
-  async #quiesce(turn: string, ms: number): Promise<NodeReport> {
+  async #quiesce(turn: string, ms: number, waitMs = 0): Promise<NodeReport> {
     this.#check(turn);
-    const runningWork = await this.#deps.quiescence.renew(ms);
+    const runningWork = await this.#deps.quiescence.renew(ms, waitMs);
     return defined({ ...this.#report(), runningWork: runningWork?.slice(0, maxText) });
   }
 
@@ -352,6 +359,7 @@ export class NodeMaintenance implements Maintenance {
       onlyBreaksCallers: onlyBreaksCallers || undefined,
       services: names,
       calls: services.called,
+      methods: countCalls(services.statistics?.() ?? []),
       ...this.#deps.departures.latest?.report,
     };
     return defined({
@@ -397,6 +405,11 @@ const drainBody = z.strictObject({ id: node, timeout });
 const restartBody = z.strictObject({ id: node, turn: turn.optional() });
 const leaveBody = z.strictObject({ id: node, force: z.boolean().optional(), wait: timeout });
 const quiesceBody = z.strictObject({ id: node, turn, ms });
+/** Not in the body, where a node of release 10 would refuse it. */
+const quiesceQuery = z.object({
+  waitMs: z.coerce.number().min(0).optional()
+    .describe("How much longer the restart waits for running work, in ms. Default: 0."),
+});
 const cancelBody = z.strictObject({ id: node });
 const holdBody = z.strictObject({ turn, ms });
 
@@ -424,9 +437,11 @@ export function maintenanceRoutes(node: NodeMaintenance, self: string) {
       handler: ({ body: { id = self, turn } }) => node.restart(id, turn).then(accepted),
     }),
     typedRoute("POST", `${path}/quiesce`, {
-      summary: "Keeps new work away from a node for a time, and reports the work that still runs.",
+      summary: "Keeps long work away from a node for a time, and reports the work that still runs.",
       body: quiesceBody,
-      handler: ({ body: { id = self, turn, ms } }) => node.quiesce(id, turn, ms),
+      query: quiesceQuery,
+      handler: ({ body: { id = self, turn, ms }, query }) =>
+        node.quiesce(id, turn, ms, query.waitMs),
     }),
     typedRoute("POST", `${path}/leave`, {
       summary: "Makes a node leave the cluster.",

@@ -71,7 +71,7 @@ const plugin: Plugin<Maintenance> = definePlugin({
     const node = new NodeMaintenance({
       ...needs,
       departures,
-      quiescence: own(new QuiescenceLease(host, needs.holders)),
+      quiescence: own(new QuiescenceLease({ ...needs, host })),
       self,
       host,
       stopped,

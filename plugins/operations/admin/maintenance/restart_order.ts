@@ -1,12 +1,11 @@
 /** The order of the nodes in a rolling restart. */
 import type { NodeReport } from "../../../../core/mod.ts";
-
-/** The start of the names of the runtime's own services, which no deploy changes or retires. */
-export const runtimePrefix = "mycnet.";
+import { failsCalls, runtimePrefix } from "./failing_calls.ts";
 
 /**
  * Sorts the nodes. Those that a failed deploy has taken out come first, because no other node can be
  * spared until they are back. A drained node precedes those that wait for it for the same reason.
+ * Those that fail their calls are repaired next, so that their code excuses no other node's.
  * Nodes that hold nothing precede the holders, so that broken code meets no data.
  * @param endsWithSelf true if the restart runs in `self`, and so cannot go on after it.
  */
@@ -20,6 +19,7 @@ export function inRestartOrder(
     !it.blocksDeploy,
     it.id === self && endsWithSelf,
     it.awaitsRedundancy === true,
+    !failsCalls(it),
     it.id === self,
     it.holdings !== undefined,
   ];

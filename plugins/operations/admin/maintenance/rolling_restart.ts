@@ -5,8 +5,8 @@
  * One full node forwards the individual steps (plugin.ts) and normally restarts last. A node is back
  * when it reports a new incarnation that accepts work, is no less healthy than before, and offers
  * the same services, except those that the caller names as retired. A node cannot tell a retired
- * service from one that failed to start. If a node does not come back, the remaining nodes are not
- * restarted.
+ * service from one that failed to start. If a node does not come back, or its new code fails its
+ * calls (failing_calls.ts), the remaining nodes are not restarted.
  */
 import {
   codeOf,
@@ -23,13 +23,21 @@ import {
   type ServiceListing,
 } from "../../../../core/mod.ts";
 import { missingPlugin } from "../missing_plugin.ts";
-import { defaultWorkWait } from "./quiescence.ts";
-import { inRestartOrder, runtimePrefix } from "./restart_order.ts";
+import { defaultWorkWait, waitForWork } from "./quiescence.ts";
+import {
+  applicationServices,
+  type Baseline,
+  chooseOldServers,
+  findRegression,
+  type Regression,
+  runtimePrefix,
+} from "./failing_calls.ts";
+import { inRestartOrder } from "./restart_order.ts";
 
 /** The full node through which the restart works. */
 export interface RestartChannel extends Pick<Maintenance, "report" | "restart" | "hold"> {
   /** Like `Maintenance.quiesce`. Undefined if the channel's node cannot pass the request on. */
-  quiesce?(id: string, turn: string, ms: number): Promise<NodeReport | undefined>;
+  quiesce?(id: string, turn: string, ms: number, waitMs: number): Promise<NodeReport | undefined>;
   /** Like `Maintenance.nodes`, plus the id of the channel's node. */
   nodes(): Promise<Awaited<ReturnType<Maintenance["nodes"]>> & { readonly self: string }>;
   services(): Promise<readonly ServiceListing[]>;
@@ -44,6 +52,9 @@ const blockedMs = 10_000;
 const renewHoldMs = 10_000;
 /** The interval between polls of a restarting node, in ms. */
 const pollIntervalMs = 200;
+
+/** How long a node with a few failed calls is watched for more, in ms. Callers avoid it by then. */
+const doubtMs = 60_000;
 
 const severity = ["healthy", "degraded", "unhealthy"];
 
@@ -151,6 +162,10 @@ export class RollingRestart {
   /** The id of the channel's node. */
   #self = "";
   #plan: readonly NodeReport[] = [];
+  /** The nodes that have not restarted, the next one first. Some may not be in the plan. */
+  #old: readonly NodeReport[] = [];
+  /** The first restarted server of each service. With few calls, its failures show only later. */
+  readonly #canaries: Baseline[] = [];
   /** The selected nodes that cannot be restarted, because they do not run `upkeep`. */
   #skipped: readonly string[] = [];
   /** What the current node has yet to do. */
@@ -192,6 +207,7 @@ export class RollingRestart {
     const endsWithSelf = this.#channel.reconnect === undefined;
     const ordered = inRestartOrder(chosen(nodes, this.#options), self, endsWithSelf);
     this.#plan = expectingRepair(ordered, nodes);
+    this.#old = [...ordered, ...nodes.filter((it) => !ordered.includes(it))];
     const ids = this.#plan.map(({ id }) => id);
     if (silent.length > 0 && this.#options.only === undefined) {
       const message = `no response from ${silent.join(", ")}`;
@@ -231,7 +247,11 @@ export class RollingRestart {
     return this.#skipped.length === 0 ? {} : { skipped: this.#skipped };
   }
 
-  /** Restarts the nodes. @throws `timeout` naming the node that cannot be spared or is not back. */
+  /**
+   * Restarts the nodes.
+   * @throws `timeout` naming the node that cannot be spared or is not back; `aborted` naming the
+   * method that the new code fails.
+   */
   async run(): Promise<RollingRestartResult> {
     // A failure surfaces at the next step, because the channel's node may be restarting.
     const hold = (ms: number) => this.#channel.hold(this.#turn, ms).catch(() => {});
@@ -244,9 +264,12 @@ export class RollingRestart {
         await this.#finishWork(before, ids.slice(at));
         this.#warnOfStop(before.id);
         if (restartsSelf && before.id === this.#self) continue;
-        if (await this.#restart(before)) continue;
-        // Code that blocks a deploy must also be replaced on the nodes that it has reached.
-        throw this.#timeoutError(before.id, this.#blocked ? ids : ids.slice(at));
+        const baseline = await this.#takeBaseline(before);
+        if (!await this.#restart(before)) {
+          // Code that blocks a deploy must also be replaced on the nodes that it has reached.
+          throw this.#timeoutError(before.id, this.#blocked ? ids : ids.slice(at));
+        }
+        await this.#checkCalls(baseline, ids);
       }
     } finally {
       await hold(0);
@@ -308,36 +331,93 @@ export class RollingRestart {
 
   /** Returns false if there was nothing to wait for. */
   async #awaitWork({ id, generation }: NodeReport): Promise<boolean> {
+    const host = this.#host;
     const { signal, onProgress } = this.#options;
-    const sinceMs = this.#host.now();
+    const sinceMs = host.now();
     let heardMs = sinceMs;
-    let told: string | undefined;
-    while (true) {
-      const answer = await this.#ask(() => this.#quiesce(id, holdMs));
-      signal?.throwIfAborted();
-      const nowMs = this.#host.now();
-      if (answer !== undefined) {
-        const work = answer.generation > generation ? undefined : answer.runningWork;
-        if (work === undefined) return told !== undefined;
-        if (work !== told) {
-          onProgress?.({ id, waitingFor: `to finish ${work}`, tookMs: nowMs - sinceMs });
-        }
-        told = work;
-        heardMs = nowMs;
+    let lastWork: string | undefined;
+    const findWork = async (waitMs: number): Promise<string | undefined> => {
+      const answer = await this.#ask(() => this.#quiesce(id, holdMs, waitMs));
+      // The next step reports a node that stays silent.
+      if (answer === undefined) {
+        return host.now() - heardMs > holdMs ? undefined : lastWork ?? "its work";
       }
-      // The next step reports a node that does not answer.
-      if (nowMs - heardMs > holdMs) return true;
-      if (nowMs - sinceMs >= this.#waitMs) {
-        if (told !== undefined) this.#warn(`The wait is over: "${id}" restarts despite ${told}.`);
-        return true;
-      }
-      await this.#host.sleep(pollIntervalMs, signal);
-    }
+      heardMs = host.now();
+      return answer.generation > generation ? undefined : answer.runningWork;
+    };
+    const onWork = (work: string): void => {
+      lastWork = work;
+      onProgress?.({ id, waitingFor: `to finish ${work}`, tookMs: host.now() - sinceMs });
+    };
+    const untilMs = (): number => sinceMs + this.#waitMs;
+    const work = await waitForWork({ host, signal, untilMs, findWork, onWork });
+    if (work !== undefined) this.#warn(`The wait is over: "${id}" restarts despite ${work}.`);
+    return lastWork !== undefined;
   }
 
   /** A node counts as idle if the channel cannot pass the request on. */
-  async #quiesce(id: string, ms: number): Promise<Pick<NodeReport, "generation" | "runningWork">> {
-    return await this.#channel.quiesce?.(id, this.#turn, ms) ?? { generation: 0 };
+  async #quiesce(
+    id: string,
+    ms: number,
+    waitMs = 0,
+  ): Promise<Pick<NodeReport, "generation" | "runningWork">> {
+    return await this.#channel.quiesce?.(id, this.#turn, ms, waitMs) ?? { generation: 0 };
+  }
+
+  /** Counts the calls of a node that is about to restart, and those of its services' old servers. */
+  async #takeBaseline(planned: NodeReport): Promise<Baseline> {
+    this.#old = this.#old.filter((it) => it.id !== planned.id);
+    const oldServers = await this.#reportsOf(chooseOldServers(planned, this.#old));
+    return { node: this.#spared ?? planned, oldServers };
+  }
+
+  /** @throws `aborted` if a restarted node or a canary fails calls that the old code answers. */
+  async #checkCalls(latest: Baseline, plan: readonly string[]): Promise<void> {
+    const { force, signal, onProgress } = this.#options;
+    const sinceMs = this.#host.now();
+    const untilMs = sinceMs + (force ? 0 : Math.min(doubtMs, this.#timeoutMs));
+    let regression = await this.#findRegression(latest);
+    if (regression?.isCertain === false && !force) {
+      onProgress?.({ id: latest.node.id, waitingFor: "to answer calls", tookMs: 0 });
+    }
+    while (regression?.isCertain === false && this.#host.now() < untilMs) {
+      await this.#host.sleep(pollIntervalMs, signal);
+      regression = await this.#findRegression(latest);
+    }
+    for (const canary of this.#canaries) {
+      // Without an old server, an outage that has begun since would look like the canary's fault.
+      if (regression?.isCertain || this.#oldServersOf(canary).length === 0) continue;
+      regression = await this.#findRegression(canary);
+    }
+    if (regression?.isCertain) {
+      const { description } = regression;
+      if (force) return this.#warn(`Going on by force, although ${description}.`);
+      throw new MycnetError("aborted", `${description}. The remaining nodes were not restarted`, {
+        remedy: "That node's log has the error. Correct the code, or go back to the previous " +
+          `version. Then continue with: ${this.#command(plan)}`,
+      });
+    }
+    const watched = new Set(this.#canaries.flatMap((it) => it.node.services));
+    if (applicationServices(latest.node).some((it) => !watched.has(it))) {
+      this.#canaries.push(latest);
+    }
+  }
+
+  async #findRegression(baseline: Baseline): Promise<Regression | undefined> {
+    const [node] = await this.#reportsOf([baseline.node.id]);
+    if (!node?.methods?.some((it) => it.failures > 0)) return undefined;
+    return findRegression(node, await this.#reportsOf(this.#oldServersOf(baseline)), baseline);
+  }
+
+  /** Returns those servers of a baseline that still run the old code. */
+  #oldServersOf({ oldServers }: Baseline): string[] {
+    return oldServers.map((it) => it.id).filter((id) => this.#old.some((it) => it.id === id));
+  }
+
+  /** Leaves out the nodes that do not answer. */
+  async #reportsOf(ids: readonly string[]): Promise<NodeReport[]> {
+    const reports = await Promise.all(ids.map((id) => this.#ask(() => this.#channel.report(id))));
+    return reports.filter((it) => it !== undefined);
   }
 
   #warnOfStop(id: string): void {
@@ -506,7 +586,7 @@ export function ownChannel(
     nodes: async () => ({ self, ...await current().maintenance.nodes() }),
     report: async (id) => await current().maintenance.report(id),
     restart: async (id, turn) => await current().maintenance.restart(id, turn),
-    quiesce: async (id, turn, ms) => await current().maintenance.quiesce?.(id, turn, ms),
+    quiesce: async (...request) => await current().maintenance.quiesce?.(...request),
     hold: async (turn, ms) => await current().maintenance.hold(turn, ms),
     services: () => Promise.resolve(current().services),
   };
