@@ -147,18 +147,6 @@ export const nodeControl: Capability<NodeControl> = capability("node");
 
 // Maintenance: draining and restarting nodes, locally or through another node.
 
-/** How the calls of one method have ended on a node. */
-export interface MethodCounts {
-  /** The method, as `service/method`. */
-  readonly name: string;
-  /** The number of calls. */
-  readonly calls: number;
-  /** How many have thrown, timed out or lacked something. */
-  readonly failures: number;
-  /** True if the latest call was one of those. */
-  readonly isFailing: boolean;
-}
-
 /** A node's report of its own status. */
 export interface NodeReport {
   /** The node id. */
@@ -188,7 +176,18 @@ export interface NodeReport {
   /** The names of the services that the node serves. */
   readonly services: readonly string[];
   /** The application's methods that have had calls since the node started. */
-  readonly methods?: readonly MethodCounts[] | undefined;
+  readonly methods?:
+    | readonly {
+      /** The method, as `service/method`. */
+      readonly name: string;
+      /** The number of calls. */
+      readonly calls: number;
+      /** How many have thrown, timed out or lacked something. */
+      readonly failures: number;
+      /** True if the latest call was one of those. */
+      readonly isFailing: boolean;
+    }[]
+    | undefined;
   /** What a restart of the node waits for, if anything. See `Holding.waitingFor`. */
   readonly owes?: string | undefined;
   /** True if the node has caught up, and `owes` only waits for other nodes. */

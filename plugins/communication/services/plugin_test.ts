@@ -149,6 +149,7 @@ Deno.test("the plugin reports its health and its metrics", async () => {
     "healthy",
     "healthy",
     "healthy",
+    "healthy",
   ]);
   assert.equal(seen.calls_made, 1);
   assert.equal(seen.calls_served, 1);

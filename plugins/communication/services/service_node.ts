@@ -176,7 +176,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly #byName: CallsByName;
   readonly #calls: CallCounts = { made: 0, open: 0, failed: 0, retried: 0, hedged: 0 };
   readonly #parking = new ParkingLot();
-  readonly #awaitedCalls: AwaitedCalls;
+  readonly #awaitedCalls = new AwaitedCalls({ now: () => this.#deps.host.now() });
   readonly #quiescing = new QuiesceState();
   readonly #descriptions = new Map<string, ServiceDescription>();
   /** The health checks of the services that have one. */
@@ -206,8 +206,6 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   constructor(deps: ServiceNodeDependencies) {
     this.#deps = deps;
-    this.#awaitedCalls = new AwaitedCalls(deps.host);
-    this.#awaitedCalls.drainMs = this.drainTimeoutMs;
     this.#chain = new MiddlewareChain(new ReloadGates(deps.host, "requests"));
     const { host, peers, policy, balancers, settings, tracing = new Tracing() } = deps;
     const { spores, exchange, identity: { self } } = deps;
@@ -278,6 +276,7 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   /** What keeps track of the outgoing calls that have not ended. */
   #openCalls(): Pick<CallDependencies, "counts" | "parking" | "awaitedCalls" | "openStreams"> {
+    this.#awaitedCalls.drainMs = this.drainTimeoutMs;
     return {
       counts: this.#calls,
       parking: this.#parking,

@@ -2,9 +2,23 @@
  * Tracks the outgoing calls that may outlast a drain. An operator's restart waits for them, because
  * a stop would cancel their handlers on other nodes. It also lets the calls through that they await.
  */
-import type { Host, WorkList } from "../../../../core/mod.ts";
+import type { Host, ParentCall, WorkList } from "../../../../core/mod.ts";
 import { ChurnSet } from "../../../shared/collections/churn_set.ts";
-import type { CallPlan } from "./attempts.ts";
+
+/** What is needed of a `CallPlan`. */
+interface CallPlan {
+  readonly target: {
+    readonly route: string;
+    readonly streaming: boolean;
+    readonly uploads: boolean;
+    readonly isCounted: boolean;
+    readonly isLongPoll: boolean;
+  };
+  readonly timeoutMs: number;
+  readonly idempotencyKey: string | undefined;
+  readonly ambient: ParentCall | undefined;
+  readonly plainMetadata: Readonly<Record<string, string>> | undefined;
+}
 
 /** An open call. */
 export class AwaitedCall {

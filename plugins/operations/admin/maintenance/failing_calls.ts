@@ -4,12 +4,7 @@
  * Failures alone prove nothing: a database may be down, and the deploy may be its repair. So both
  * sides are counted over the same period, which begins just before the node restarts.
  */
-import {
-  controlMethod,
-  type MethodCounts,
-  type MethodStatistics,
-  type NodeReport,
-} from "../../../../core/mod.ts";
+import { controlMethod, type MethodStatistics, type NodeReport } from "../../../../core/mod.ts";
 import { failureCodes } from "../../../shared/calls/failed_calls.ts";
 
 /** The start of the names of the runtime's own services, which no deploy changes or retires. */
@@ -22,6 +17,8 @@ const maxOldServers = 3;
 const minFailures = 3;
 /** Failures stop a deploy only if the old code has less than this chance of as many in a row. */
 const maxChance = 0.01;
+
+type MethodCounts = NonNullable<NodeReport["methods"]>[number];
 
 /** Returns the `methods` of a node's report. Those with the most failures come first. */
 export function countCalls(statistics: readonly MethodStatistics[]): MethodCounts[] | undefined {
