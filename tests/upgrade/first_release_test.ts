@@ -50,7 +50,7 @@ clusterTest(
 
     assert.equal((await run("coordination bootstrap --node a")).code, 2);
     await succeeds("coordination bootstrap --yes --node a");
-    await succeeds("store set settings limit 5 --node b");
+    await succeeds("store set settings limit 5 --primary --node b");
     await healthOfA((it) => !it.includes("no Raft group"));
     for (const id of ["a", "b"]) {
       const again = await run(`coordination bootstrap --yes --node ${id}`);
