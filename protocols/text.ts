@@ -38,6 +38,15 @@ export function stackOf(error: unknown): string {
   return typeof stack === "string" && stack !== "" ? truncate(stack) : textOf(error);
 }
 
+/**
+ * Returns a well-formed text of at most `length` UTF-16 code units. If that cuts the text, it ends
+ * in "…", so that no reader takes a part for the whole.
+ */
+export function shorten(text: string, length: number): string {
+  const kept = text.length <= length ? text : `${text.slice(0, Math.max(0, length - 1))}…`;
+  return kept.toWellFormed();
+}
+
 function rendered(value: unknown): string | undefined {
   if (typeof value === "string") return value;
   if (typeof value === "function") return `the function ${value.name || "without a name"}`;

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { maxTextLength, stackOf, textOf } from "./text.ts";
+import { maxTextLength, shorten, stackOf, textOf } from "./text.ts";
 
 /** Values that throw when they are looked at, each in its own way. */
 const hostile: Readonly<Record<string, () => unknown>> = {
@@ -65,4 +65,10 @@ Deno.test("any value is rendered", () => {
   fc.assert(fc.property(fc.anything({ withNullPrototype: true, withBigInt: true }), (value) => {
     assert.equal(typeof textOf(value), "string");
   }));
+});
+
+Deno.test("a shortened text keeps to its length, is well formed, and ends in a mark", () => {
+  assert.equal(shorten("abcd", 4), "abcd");
+  assert.equal(shorten("abcde", 4), "abc…");
+  assert.equal(shorten("ab😀e", 4), "ab\ufffd…");
 });

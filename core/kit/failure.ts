@@ -7,7 +7,7 @@
  */
 import type { ResetCode } from "@mycnet/protocols/frame";
 import { decode, encode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
+import { shorten, textOf } from "@mycnet/protocols/text";
 import type { ErrorSchemas, Methods, ServiceDefinition } from "../contracts/services.ts";
 import { codeOf, type ErrorCode, errorCodes, MycnetError, partsOf } from "../kernel/errors.ts";
 import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
@@ -216,7 +216,7 @@ export function ownRemedy(error: unknown, code: ErrorCode): Pick<Failure, "remed
 
 /** Encodes a failure. Details or data that cannot be sent are left out. */
 export function encodeFailure(failure: OutgoingFailure): Uint8Array<ArrayBuffer> {
-  const message = failure.message.slice(0, maxMessageLength);
+  const message = shorten(failure.message, maxMessageLength);
   try {
     const given = Object.entries({ ...failure, message }).filter(([, it]) => it !== undefined);
     const body = encode(Object.fromEntries(given));
@@ -236,12 +236,12 @@ export function decodeFailure(body: Uint8Array): Failure {
     ) as Record<string, unknown>;
     return {
       code: isKnown(code) ? code : "internal",
-      message: typeof message === "string" ? message.slice(0, maxMessageLength) : "no reason given",
+      message: typeof message === "string" ? shorten(message, maxMessageLength) : "no reason given",
       mayHaveRun: mayHaveRun !== false,
       details,
       errorName: typeof errorName === "string" ? errorName : undefined,
       data,
-      ...(typeof remedy === "string" ? { remedy: remedy.slice(0, maxMessageLength) } : {}),
+      ...(typeof remedy === "string" ? { remedy: shorten(remedy, maxMessageLength) } : {}),
       ...(hadTurn === true && { hadTurn }),
       ...((full === "limit" || full === "handler") && mayHaveRun === false && { full }),
     };

@@ -5,7 +5,7 @@
  *
  * Neither the search for a value's problems nor their report grows with their number.
  */
-import { textOf } from "@mycnet/protocols/text";
+import { shorten, textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import type { AnySchema } from "../contracts/services.ts";
 import { asPromise } from "../kernel/callback.ts";
@@ -88,10 +88,6 @@ export function problemsOf(issues: readonly SchemaIssue[]): Problem[] {
       message: shorten(textOf(message), problemLimits.messageLength),
     };
   }).toArray();
-}
-
-function shorten(text: string, length: number): string {
-  return text.length <= length ? text : `${text.slice(0, length - 1).toWellFormed()}…`;
 }
 
 /** The issues in one line, `name: expected string; age: too small`. */

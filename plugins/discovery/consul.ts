@@ -7,6 +7,7 @@
  * list is watched with blocking queries. Their index may go backwards, in which case the next query
  * starts from 0.
  */
+import { shorten } from "@mycnet/protocols/text";
 import { resolve } from "node:path";
 import { z } from "zod";
 import {
@@ -203,7 +204,7 @@ class Agent {
       signal,
     });
     if (answer.status === 200) return answer;
-    const said = typeof answer.body === "string" ? answer.body.trim().slice(0, 200) : "";
+    const said = typeof answer.body === "string" ? shorten(answer.body.trim(), 200) : "";
     if (answer.status === 403) {
       throw new MycnetError(
         "permission_denied",

@@ -7,6 +7,7 @@
  * At the other end, exchange/receivers.ts applies them and sends receipts. Periodic checks measure
  * each link and list the open channels, so each end notices when the other is gone.
  */
+import { shorten } from "@mycnet/protocols/text";
 import { decode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
 import {
@@ -66,7 +67,7 @@ const plugin: Plugin<MemoryExchange> = definePlugin({
     on("memory.check", (link, _id, body) => receivers.handleCheck(link, body));
     on("memory.receipt", (link, _id, body) => bundles.get(link.peer.id)?.handleReceipt(link, body));
     on("memory.end", ({ peer }, id, body) => {
-      const reason = `"${peer.id}" closed the channel: ${textOf(decode(body)).slice(0, 500)}`;
+      const reason = `"${peer.id}" closed the channel: ${shorten(textOf(decode(body)), 500)}`;
       bundles.get(peer.id)?.channels.get(id)?.end(new MycnetError("refused", reason));
       receivers.lose(peer.id, id, reason);
     });

@@ -12,7 +12,7 @@
  */
 import type { Principal } from "../identity.ts";
 import { trustOf } from "../policy.ts";
-import { textOf } from "../text.ts";
+import { shorten, textOf } from "../text.ts";
 import { ownerOf, type SignedSpore, type Spore, type SporeTier } from "./record.ts";
 
 /** The checks by name. */
@@ -166,7 +166,7 @@ export function validateSpore(
   try {
     value = kind.read(spore);
   } catch (error) {
-    return no("consistency", `its body is invalid: ${textOf(error).slice(0, 200)}`, true);
+    return no("consistency", `its body is invalid: ${shorten(textOf(error), 200)}`, true);
   }
 
   if (isOwned && ownerOf(spore.subject) !== origin) {

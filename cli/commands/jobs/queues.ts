@@ -1,4 +1,5 @@
 /** `mycnet queues`: shows job queues, and manages their jobs. */
+import { shorten } from "@mycnet/protocols/text";
 import { type JobInfo, MycnetError, type QueueStatus } from "../../../core/mod.ts";
 import { bulkStates, jobStates } from "../../../plugins/data/queues/requests/wire.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
@@ -103,7 +104,7 @@ function showJobs({ out }: Pick<Context, "out">, jobs: readonly AsJson<JobInfo>[
       `${it.at}`,
       `${it.attempts}`,
       it.node ?? "",
-      showKey((it.unreadable ?? it.failures.at(-1)?.reason ?? "").slice(0, 100)),
+      showKey(shorten(it.unreadable ?? it.failures.at(-1)?.reason ?? "", 100)),
     ]),
   );
 }

@@ -1,4 +1,5 @@
 /** The requests between publishers and subscribers. protocols/link/README.md specifies them. */
+import { shorten } from "@mycnet/protocols/text";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { z } from "zod";
@@ -86,7 +87,7 @@ export function writeRefusal(reason: string | undefined): Uint8Array {
 
 /** Reads such a response. @throws if it is malformed. */
 export function readRefusal(body: Uint8Array): string | undefined {
-  return body.length === 0 ? undefined : String(decode(body)).slice(0, 1000);
+  return body.length === 0 ? undefined : shorten(String(decode(body)), 1000);
 }
 
 /** Hashes a topic's name with 32-bit FNV-1a. A collision only costs a needless link. */

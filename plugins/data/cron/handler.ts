@@ -1,4 +1,5 @@
 /** Calls a job's handler for one run, and enforces the job's timeout. */
+import { shorten } from "@mycnet/protocols/text";
 import {
   abortSafely,
   type CronContext,
@@ -61,7 +62,7 @@ export async function callHandler(call: HandlerCall): Promise<HandlerOutcome> {
       await outlastShortages(call, AbortSignal.any([...signals, over.signal]));
     } catch (thrown) {
       if (outcome.timedOut) return;
-      outcome = { error: textOf(thrown).slice(0, errorLength), timedOut: false };
+      outcome = { error: shorten(textOf(thrown), errorLength), timedOut: false };
       host.log.error("A job failed", { job, ...errorFields(thrown) });
     }
   })();

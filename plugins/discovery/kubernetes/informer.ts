@@ -6,6 +6,7 @@
  * bookmark. When that version has expired (410), the collection is listed again. A watch that
  * outlives its timeout is on a dead connection, and is replaced.
  */
+import { shorten } from "@mycnet/protocols/text";
 import { backOff, codeOf, type Host, MycnetError, withTimeout } from "../../../core/mod.ts";
 import {
   type KubeClient,
@@ -114,7 +115,7 @@ export class Informer<T extends KubeObject> {
     if (status !== undefined) throw new StatusError(origin, Number(status.code) || 500, status);
     const { name, resourceVersion } = Object(object?.metadata);
     if (typeof resourceVersion !== "string") {
-      const said = typeof event === "string" ? event.slice(0, 200) : "an unexpected event";
+      const said = typeof event === "string" ? shorten(event, 200) : "an unexpected event";
       throw new MycnetError("unavailable", `${origin} answered a watch with: ${said}`);
     }
     if (type === "ADDED" || type === "MODIFIED") this.#objects.set(name, object);

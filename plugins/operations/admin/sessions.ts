@@ -2,6 +2,7 @@
  * The shards and sessions of the whole cluster. Any node knows the placement, but only a primary
  * knows the lag and the hot keys, and only a holder knows most problems, so the hosts are asked.
  */
+import { shorten } from "@mycnet/protocols/text";
 import { z } from "zod";
 import {
   codeOf,
@@ -81,7 +82,7 @@ export async function clusterSessions(host: Host, views: Views): Promise<Cluster
     if (state === "dead") return "it is dead";
     if (state === "left") return "it has stopped";
     if (at >= maxAsked) return `only ${maxAsked} hosts are asked`;
-    const answer = readHost(views, id).catch((error) => textOf(error).slice(0, 300));
+    const answer = readHost(views, id).catch((error) => shorten(textOf(error), 300));
     return raceTimeout(host, answerMs, answer, () => `no answer within ${answerMs / 1000} s`);
   }));
   const hosts = new Map<string, HostView>();

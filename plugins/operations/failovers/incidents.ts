@@ -6,6 +6,7 @@
  * back as a new process, or has work taken from it. A takeover alone is no sign, because a host
  * that hands its shards over and withdraws can look like one that failed.
  */
+import { shorten } from "@mycnet/protocols/text";
 import type { Takeover } from "../../../core/mod.ts";
 import { maxMoves, maxText } from "./limits.ts";
 import type { Report } from "./reports.ts";
@@ -152,5 +153,5 @@ function explains({ returned, report }: Incident, takeover: Takeover, at: number
 }
 
 function cut(text: string): string {
-  return text.slice(0, maxText).toWellFormed();
+  return shorten(text, maxText);
 }

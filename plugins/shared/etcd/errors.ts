@@ -1,4 +1,5 @@
 /** The errors that etcd answers with, in the forms of 3.4 to 3.6. */
+import { shorten } from "@mycnet/protocols/text";
 import { type ErrorCode, MycnetError } from "../../../core/mod.ts";
 
 const noSpace = /database space exceeded/;
@@ -66,7 +67,7 @@ export class EtcdError extends MycnetError {
 export function etcdErrorIn(endpoint: string, answer: unknown): EtcdError | undefined {
   // These two come from etcd's HTTP server, in plain text.
   if (typeof answer === "string" && (commonName.test(answer) || noGateway.test(answer))) {
-    return new EtcdError(endpoint, 2, answer.trim().slice(0, 200));
+    return new EtcdError(endpoint, 2, shorten(answer.trim(), 200));
   }
   const { header, result, error, code, message } = Object(answer);
   if (error !== undefined) {

@@ -1,4 +1,5 @@
 /** Failures that the Kubernetes API server reports with a `Status` object. */
+import { shorten } from "@mycnet/protocols/text";
 import { type ErrorCode, MycnetError, partsOf } from "../../../core/mod.ts";
 
 /** The longest `Retry-After` that is honoured, in ms. */
@@ -19,7 +20,7 @@ export class StatusError extends MycnetError {
     super(
       codeFor(status),
       `the Kubernetes API server at ${origin} returned ${status}: ${
-        said.trim().slice(0, 400)
+        shorten(said.trim(), 400)
       }${hint}`,
     );
     this.status = status;

@@ -21,6 +21,7 @@
  *
  * A letter is never handled after its `ttl`. Its expiry is a row of the table `meta`.
  */
+import { shorten } from "@mycnet/protocols/text";
 import { lanes } from "@mycnet/protocols/delivery";
 import { messageTypeName } from "@mycnet/protocols/frame";
 import type { NodeDescription } from "@mycnet/protocols/identity";
@@ -198,7 +199,7 @@ export class DeadLetters {
     }
     if (!this.#shares.take(holder, cost)) return false;
     this.count++;
-    const error = textOf(message.error).slice(0, maxError);
+    const error = shorten(textOf(message.error), maxError);
     const undo = () => {
       this.count--;
       this.#shares.give(holder, cost);
@@ -472,7 +473,7 @@ export class DeadLetters {
   /** Records a failed retry. @param givenUp True to stop retrying the letter automatically. */
   #failedAgain(letter: Letter, error: unknown, givenUp: boolean): void {
     const { id, attempts } = letter;
-    const text = textOf(error).slice(0, maxError);
+    const text = shorten(textOf(error), maxError);
     this.#setup.store.transaction((database) =>
       database.prepare(
         `UPDATE dead SET attempts = ?, error = ?,

@@ -98,7 +98,7 @@ Deno.test("what a handler fails with is passed on up to 4,096 characters", async
   });
   const error = await cluster.fails(cluster.of("a").request("b", "custom.talk", bytes("")));
   assert.equal(error.code, "not_found");
-  assert.equal(error.message.match(/x{100,}/)?.[0].length, 4096);
+  assert.equal(error.message.match(/x{100,}…/)?.[0].length, 4096);
 });
 
 Deno.test("stuck handlers leave room for other names and for the runtime", async () => {

@@ -1,4 +1,5 @@
 /** Describes what a job's handler has thrown, within the limits of a job's record. */
+import { shorten } from "@mycnet/protocols/text";
 import { partsOf, textOf } from "../../../../core/mod.ts";
 import type { FailureRecord } from "../state/jobs.ts";
 import { failureLimits } from "../requests/wire.ts";
@@ -12,7 +13,7 @@ export function describeThrown(error: unknown): Pick<FailureRecord, "reason" | "
   const stackLength = Math.floor(failureLimits.stackLength / Math.max(1, stacks.length));
   const stack = stacks.map((it, at) => shortStack(at === 0 ? it : `Caused by: ${it}`, stackLength));
   return {
-    reason: cut(textOf(error), failureLimits.reasonLength),
+    reason: shorten(textOf(error), failureLimits.reasonLength),
     causes: causes.length === 0 ? undefined : causes.map(causeText),
     stack: stacks.length === 0 ? undefined : stack.join("\n"),
   };
@@ -34,17 +35,13 @@ function causesOf(error: unknown): unknown[] {
 function causeText(cause: unknown): string {
   const { name } = partsOf(cause, "name");
   const prefix = typeof name === "string" && name !== "Error" ? `${name}: ` : "";
-  return cut(prefix + textOf(cause), failureLimits.causeLength);
+  return shorten(prefix + textOf(cause), failureLimits.causeLength);
 }
 
 /** Shortens the message first, so that a long one leaves room for the frames. */
 function shortStack(stack: string, length: number): string {
   const framesAt = stack.search(/\n\s+at /);
-  if (framesAt < 0) return cut(stack, length - 1);
-  const message = stack.slice(0, Math.min(framesAt, failureLimits.causeLength));
-  return cut(message + stack.slice(framesAt), length - 1);
-}
-
-function cut(text: string, length: number): string {
-  return text.slice(0, length).toWellFormed();
+  if (framesAt < 0) return shorten(stack, length - 1);
+  const message = shorten(stack.slice(0, framesAt), failureLimits.causeLength);
+  return shorten(message + stack.slice(framesAt), length - 1);
 }

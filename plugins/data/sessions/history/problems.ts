@@ -1,4 +1,5 @@
 /** The texts and commands with which operators are told about a consumer's problems. */
+import { shorten } from "@mycnet/protocols/text";
 import { MycnetError, textOf } from "../../../../core/mod.ts";
 import { lossLimits } from "../../../shared/calls/suspects.ts";
 
@@ -40,13 +41,12 @@ export function howToRetry(type: string, consumer: string): string {
 
 /** Returns a failure as it is stored. A long error is cut, so that the remedy stays. */
 export function textOfFailure({ error, blame }: Failure): string {
-  if (blame === undefined) return textOf(error).slice(0, maxFailureLength).toWellFormed();
-  const key = JSON.stringify(blame.key);
-  const shownKey = key.length > maxShownKeyLength ? `${key.slice(0, maxShownKeyLength)}…` : key;
+  if (blame === undefined) return shorten(textOf(error), maxFailureLength);
+  const shownKey = shorten(JSON.stringify(blame.key), maxShownKeyLength);
   const remedy = `. ${blame.remedy}`;
   const problem = `at the key ${shownKey}: ${textOf(error)}`;
-  const text = problem.slice(0, Math.max(0, maxFailureLength - remedy.length)) + remedy;
-  return text.slice(0, maxFailureLength).toWellFormed();
+  const text = shorten(problem, maxFailureLength - remedy.length) + remedy;
+  return shorten(text, maxFailureLength);
 }
 
 /**

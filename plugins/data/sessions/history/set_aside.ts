@@ -2,6 +2,7 @@
  * A running consumer's dead letter queue for one shard. A key whose change keeps failing is set
  * aside, so that the shard's other changes go on. It is retried with exponential backoff.
  */
+import { shorten } from "@mycnet/protocols/text";
 import { backoffMs, type Host, MycnetError, textOf } from "../../../../core/mod.ts";
 import { maxReasonLength, maxSetAside, type SetAsideKey } from "./consumer_requests.ts";
 
@@ -93,5 +94,5 @@ export class SetAsideKeys {
 
 /** Returns the text of an error as it is stored. */
 export function reasonOf(cause: unknown): string {
-  return textOf(cause).slice(0, maxReasonLength).toWellFormed();
+  return shorten(textOf(cause), maxReasonLength);
 }

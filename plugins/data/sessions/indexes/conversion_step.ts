@@ -10,6 +10,7 @@
  * failed. Its _places_ are where its entries are: its indexed values (`terms`) and its sort key. An
  * index may declare with `unchangedSince` that `migrate` keeps those from some state version on.
  */
+import { shorten } from "@mycnet/protocols/text";
 import { encode } from "@mycnet/protocols/codec";
 import { decodeRecord, recordRow, type Row, viewRecord } from "@mycnet/protocols/sessions";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
@@ -98,7 +99,7 @@ export class ConversionStep {
   #appendFailure(session: Session, reason: string, time: number): void {
     const rows = this.#clearingOfChangedMark(session);
     const mark = this.#markOf("failed", session.key);
-    rows.push(writeOf(mark, encode(reason.slice(0, maxReasonLength).toWellFormed())));
+    rows.push(writeOf(mark, encode(shorten(reason, maxReasonLength))));
     this.#indexes.term.append({ time, rows });
   }
 

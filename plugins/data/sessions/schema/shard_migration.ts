@@ -2,6 +2,7 @@
  * A primary's part in `mycnet sessions migrate`. States are normally converted only when a call
  * changes them. This converts and stores a page of them, so that old layouts can be retired.
  */
+import { shorten } from "@mycnet/protocols/text";
 import { decodeRecord, recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { MycnetError, textOf } from "../../../../core/mod.ts";
 import { emptyCounts } from "../../../shared/views/migration_views.ts";
@@ -81,7 +82,7 @@ async function convert({ type }: SessionPrimary, key: string, row: Uint8Array): 
     const state = await upToDateState(type, { key, stateVersion, state: stored });
     return { key, stateVersion, state: state === stored ? undefined : state };
   } catch (error) {
-    return { key, stateVersion, failure: textOf(error).slice(0, maxReasonLength).toWellFormed() };
+    return { key, stateVersion, failure: shorten(textOf(error), maxReasonLength) };
   }
 }
 

@@ -9,6 +9,7 @@
  * A step's `change` is `added` if a deploy has put it at a place that the run had passed, and
  * `skipped` if an earlier replay has already gone on without it.
  */
+import { shorten } from "@mycnet/protocols/text";
 import { decode } from "@mycnet/protocols/codec";
 import { type OptionRule, textOf } from "../../../../core/mod.ts";
 import { isUnstored, needsUndo, type RunRecord, type StepRecord } from "../state/records.ts";
@@ -76,7 +77,7 @@ function describeEarlyThrow(
   const mustReachLastStep = !run.retriedAfter && !run.ending && last.change !== "skipped";
   if (mustReachLastStep) missed ??= unreached.get(last.name);
   if (missed === undefined) return undefined;
-  const error = textOf(end.error).slice(0, 500);
+  const error = shorten(textOf(end.error), 500);
   return `the body now throws before it reaches the step "${missed.name}": ${error}`;
 }
 

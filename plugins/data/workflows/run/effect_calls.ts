@@ -4,6 +4,7 @@
  * (effects.ts). A _turn_ is the body's execution from one outcome to its next wait, and has that
  * outcome's number.
  */
+import { shorten } from "@mycnet/protocols/text";
 import { didYouMean, invalidOption } from "../../../../core/mod.ts";
 import type { RunRecord } from "../state/records.ts";
 import { encodeParsed, encodePublished, replySchema } from "../state/values.ts";
@@ -60,7 +61,7 @@ export class EffectCalls {
 
   refuse(ticket: string | undefined, reason: string): void {
     if (typeof reason !== "string") throw invalidOption("refuse", "the reason must be a string");
-    const refusal = reason.slice(0, maxReasonLength).toWellFormed();
+    const refusal = shorten(reason, maxReasonLength);
     if (ticket !== undefined) this.#replay.effects.replies.push({ ticket, refusal });
   }
 

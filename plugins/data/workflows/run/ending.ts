@@ -9,6 +9,7 @@
  *
  * `isBug` covers only the errors that the language throws. A _mistake_ is any of those four kinds.
  */
+import { shorten } from "@mycnet/protocols/text";
 import {
   codeOf,
   errorFields,
@@ -103,7 +104,7 @@ function mistakeOf({ definition }: Version, error: unknown): Conclusion {
   const { ending } = failureOf(error);
   if (definition.workflow.blockOnBugs === false) return { ending, error };
   const { name, message } = ending.error!;
-  const text = `${name}: ${message.slice(0, maxReasonLength)}${placeOf(error)}`;
+  const text = `${name}: ${shorten(message, maxReasonLength)}${placeOf(error)}`;
   // A step's failure is stored, so the fixed code alone does not run it again.
   const hasFailedStep = [error, partsOf(error, "cause").cause].some((it) =>
     stepsOfError(it).length > 0

@@ -12,6 +12,7 @@
  * several in a row is a _suspect_, and runs apart from others. If it crashes a host even then, it
  * is _set aside_: it becomes stuck too.
  */
+import { shorten } from "@mycnet/protocols/text";
 import {
   errorFields,
   MycnetError,
@@ -163,7 +164,7 @@ export function noteFailure(
 ): void {
   const { parts } = workflow;
   const { progress, progress: { failures = [], node = parts.node } } = task;
-  const reason = storedError(error).message.slice(0, maxReasonLength);
+  const reason = shorten(storedError(error).message, maxReasonLength);
   const since = (progress.attempts > 1 ? failures.at(-1)?.since : undefined) ?? store.time;
   progress.failures = [...failures, { node, reason, at: store.time, since }].slice(-maxFailures);
   endAttempt(progress);

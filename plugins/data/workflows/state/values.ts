@@ -5,6 +5,7 @@
  * A parameter `what` names the value in an error. It is a function, so that the text is built only
  * then.
  */
+import { shorten } from "@mycnet/protocols/text";
 import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -119,7 +120,7 @@ export function encodePublished(
 export function storedError(error: unknown, causes = 2): StoredError {
   const { name, message, cause } = partsOf(error, "name", "message", "cause");
   const fields = plainFieldsOf(error);
-  const cut = (text: string): string => text.slice(0, maxMessageLength).toWellFormed();
+  const cut = (text: string): string => shorten(text, maxMessageLength);
   return {
     name: typeof name === "string" ? cut(name) : "Error",
     message: cut(typeof message === "string" ? message : textOf(error)),

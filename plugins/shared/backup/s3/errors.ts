@@ -1,4 +1,5 @@
 /** Turns a store's refusal into an error with a remedy, and tells which errors are worth a retry. */
+import { shorten } from "@mycnet/protocols/text";
 import { codeOf, type ErrorCode, MycnetError } from "../../../../core/mod.ts";
 import { type Credentials, withoutCredentials } from "./credentials.ts";
 import { xmlText } from "./xml.ts";
@@ -51,7 +52,7 @@ export function refusalError(
 ): MycnetError {
   const s3Code = xmlText(body, "Code")?.match(/^\w{1,64}$/)?.[0];
   const said = [s3Code, xmlText(body, "Message")].filter(Boolean).join(": ");
-  const reason = withoutCredentials(said, credentials).replace(/\p{Cc}+/gu, " ").slice(0, 300);
+  const reason = shorten(withoutCredentials(said, credentials).replace(/\p{Cc}+/gu, " "), 300);
   const code = errorCodeOf({ status, s3Code });
   let remedy = remedies.get(s3Code ?? "") ?? checkStore;
   if (status >= 300 && status < 400) {
