@@ -86,9 +86,14 @@ export function pageRoutes(
       },
     }),
     typedRoute("POST", session, {
-      summary: "Exchanges the sign-in code in the Mycnet-Code header for a session cookie.",
+      summary: "Exchanges the sign-in code in the Mycnet-Code header for a session cookie, " +
+        "and ends the session that it replaces.",
       scope: "open",
-      handler: setCookie,
+      async handler(input) {
+        const response = setCookie(input); // First, since a refused code replaces nothing.
+        await access.signOut(input.request);
+        return response;
+      },
     }),
     typedRoute("DELETE", session, {
       summary: "Ends the session, and clears its cookie.",
