@@ -31,6 +31,8 @@ export interface MethodView {
   readonly calls: number;
   /** The number of failed or rejected calls. */
   readonly errors: number;
+  /** True if a call has failed within about the last minute. Release 10 does not report it. */
+  readonly hasFailedLately?: boolean | undefined;
   /** Calls per second. */
   readonly callRate: number;
   /** Errors per second. */

@@ -67,7 +67,8 @@ export function digest(deps: ViewsDependencies, after: string | undefined): Dige
       (it) => {
         const { service, method, calls, p50Ms, p99Ms } = it;
         const errors = Object.values(it.errors).reduce((a, b) => a + b, 0);
-        return { service, method, calls, errors, p50Ms, p99Ms };
+        const hasFailedLately = deps.sampler?.hasFailedLately(`${service}/${method}`, errors);
+        return { service, method, calls, errors, hasFailedLately, p50Ms, p99Ms };
       },
     ),
     links: linked.map(linkTo),
@@ -99,13 +100,11 @@ function forTimeline(event: OwnEvent): OwnEvent {
   return { record: id, ...summary };
 }
 
-/** Reads the counters behind the charts. Calls of the runtime's own services are left out. */
+/** Reads the counters behind the charts. */
 export function counters(
   { services, peers }: Pick<ViewsDependencies, "services" | "peers">,
 ): Counters {
-  const served = services.statistics().filter((it) =>
-    it.calls > 0 && !it.service.startsWith("mycnet.")
-  );
+  const served = services.statistics().filter((it) => it.calls > 0);
   return {
     methods: new Map(served.map(({ service, method, calls, errors, p99Ms }) => [
       `${service}/${method}`,

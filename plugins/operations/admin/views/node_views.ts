@@ -9,6 +9,7 @@ import {
   anySignal,
   codeOf,
   didYouMean,
+  drained,
   healthSources,
   type LogLine,
   metricFamilies,
@@ -49,6 +50,7 @@ const timeouts = {
   clock: maxRoundTripMs,
   lines: 2000,
   restarting: 1000,
+  drained: 1000,
   view: 12_000,
   action: 30_000,
 };
@@ -69,6 +71,9 @@ export function startViews(
   if (sampler !== undefined) own(host.every(stepMs, () => sampler.sample()));
   const views = new NodeViews({ ...needs, ...noted, host, signal, recorder, sampler });
   if (needs.settings.type === "hyphae") return views;
+  own(host.on(drained, (reason) => {
+    if (reason === "drain") void views.announceDrain();
+  }));
   const { clock } = views;
   own(host.every(clockTickMs, () => void clock.tick()));
   contribute(clockChecks, clock);
@@ -194,9 +199,9 @@ export class NodeViews implements Views {
         (isFirst || !it.isIndirect) && !refusing.has(it.id)
       );
       for (const id of places.keys()) if (!known.some((it) => it.id === id)) places.delete(id);
-      const ids = node
-        ? [node]
-        : known.filter(servesViews).slice(0, maxPolledPerRound).map(({ id }) => id);
+      const ids = node ? [node] : known.filter(servesViews).slice(0, maxPolledPerRound).map((
+        { id },
+      ) => id);
       const most = isFirst ? tail : historyLength;
       const answers = await Promise.allSettled(ids.map(async (node): Promise<LogLine[]> => {
         const after = places.get(node);
@@ -315,6 +320,15 @@ export class NodeViews implements Views {
     );
   }
 
+  /** Others see a drained node leave, and its own event ends with its process. So they record one. */
+  async announceDrain(): Promise<void> {
+    const linked = this.#deps.peers.list().filter((it) => servesViews(it) && it.links.length > 0);
+    await Promise.allSettled(
+      linked.slice(0, maxPolledPerRound)
+        .map(({ id }) => this.#ask(id, { ask: "drained" }, z.unknown())),
+    );
+  }
+
   async #actHere(action: NodeAction, by: string): Promise<void> {
     if (action.do === "restart") await this.#announceRestart(by);
     await act(this.#deps, this.#deps.settings.id, action, by);
@@ -336,6 +350,8 @@ export class NodeViews implements Views {
           node: from,
           by: question.by,
         });
+      case "drained":
+        return deps.recorder.note("node_drained", { node: from });
       case "lines": {
         const all = deps.recorder.lines.after(question.after);
         const lowest = levels.indexOf(question.level);

@@ -1,7 +1,7 @@
 /**
  * The `views` plugin: lets any node inspect and operate the whole cluster.
  *
- * A node answers five kinds of request (wire.ts) about itself (local_node.ts), and sends them to
+ * A node answers requests (wire.ts) about itself (local_node.ts), and sends them to
  * other nodes on behalf of its own clients (survey.ts). Local requests are encoded and decoded too,
  * so a node's data is the same wherever it is requested. Requests bypass the messenger and the
  * services, which are paused on a draining node, and are not listed in the service directory.

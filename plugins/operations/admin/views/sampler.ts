@@ -15,6 +15,8 @@ export const maxSamples = 180;
 export const maxSampledMethods = 32;
 /** After a longer interval the process was paused, which is recorded as a gap. */
 const maxIntervalMs = 3 * stepMs;
+/** How long a method counts as failing after an error, in ms. */
+const failingMs = 60_000;
 
 const time = z.number().min(-8e15).max(8e15);
 const rate = z.number().min(0).max(1e18);
@@ -45,7 +47,7 @@ export type Sample = NodeHistory["samples"][number];
 
 /** The counters of a node at one moment. */
 export interface Counters {
-  /** By `service/method`. */
+  /** By `service/method`. The runtime's own services are left out of the samples. */
   readonly methods: ReadonlyMap<
     string,
     { calls: number; errors: number; p99Ms?: number | undefined }
@@ -66,6 +68,8 @@ export class Sampler {
   readonly #host: Clocks;
   readonly #read: () => Counters;
   readonly #samples: Sample[];
+  /** By `service/method`: the time of the last sample in which it had errors, if that is recent. */
+  readonly #failedMs = new Map<string, number>();
   #last: Counters & { readonly nowMs: number; readonly cpuMs: number };
 
   /** @param samples Where samples are kept, with monotonic times. It may outlive the sampler. */
@@ -80,12 +84,14 @@ export class Sampler {
   sample(): void {
     const before = this.#last;
     const now = this.#last = this.#snapshot();
+    this.#noteFailures(before, now);
     const intervalMs = now.nowMs - before.nowMs;
     if (intervalMs <= 0 || intervalMs > maxIntervalMs) return;
     const perSecond = (count: number) => Math.round(count * 1e5 / intervalMs) / 100;
     let calls = 0, errors = 0, bytes = 0, p99Ms: number | undefined;
     const methods: Sample["methods"] = [];
     for (const [name, it] of now.methods) {
+      if (name.startsWith("mycnet.")) continue;
       const called = increase(it.calls, before.methods.get(name)?.calls);
       calls += called;
       errors += increase(it.errors, before.methods.get(name)?.errors);
@@ -116,6 +122,21 @@ export class Sampler {
       to: Math.round(it.to + offsetMs),
     }));
     return { at, samples };
+  }
+
+  /** True if a method has failed within about the last minute. @param errors its count now. */
+  hasFailedLately(name: string, errors: number): boolean {
+    return this.#failedMs.has(name) || increase(errors, this.#last.methods.get(name)?.errors) > 0;
+  }
+
+  #noteFailures(before: Counters, now: Counters): void {
+    const nowMs = this.#host.now();
+    for (const [name, { errors }] of now.methods) {
+      if (increase(errors, before.methods.get(name)?.errors) > 0) this.#failedMs.set(name, nowMs);
+    }
+    for (const [name, failedMs] of this.#failedMs) {
+      if (nowMs - failedMs >= failingMs) this.#failedMs.delete(name);
+    }
   }
 
   #snapshot() {

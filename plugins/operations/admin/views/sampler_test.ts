@@ -68,3 +68,23 @@ Deno.test("the history is bounded in samples and in methods", () => {
   assert.equal(samples[0].methods.length, maxSampledMethods);
   assert.deepEqual([samples[0].methods[0], samples[0].callRate], [["a/100", 100], 5050]);
 });
+
+Deno.test("a method counts as failing from its error until a minute later", () => {
+  const { methods, sampler, step } = fixture();
+  methods.set("a/b", { calls: 9, errors: 0 });
+  step();
+  assert.equal(sampler.hasFailedLately("a/b", 0), false);
+  methods.set("a/b", { calls: 10, errors: 1 });
+  for (let ms = 0; ms <= 60_000; ms += stepMs) {
+    assert.equal(sampler.hasFailedLately("a/b", 1), true);
+    step();
+  }
+  assert.equal(sampler.hasFailedLately("a/b", 1), false);
+});
+
+Deno.test("the runtime's own services can be failing, but are in no sample", () => {
+  const { methods, sampler, step } = fixture();
+  methods.set("mycnet.a/b", { calls: 10, errors: 1 });
+  assert.partialDeepStrictEqual(step(), { callRate: 0, errorRate: 0 });
+  assert.equal(sampler.hasFailedLately("mycnet.a/b", 1), true);
+});

@@ -12,6 +12,7 @@
  * others.
  */
 import { RateLimiter } from "@mycnet/protocols/balancing";
+import { shorten } from "@mycnet/protocols/text";
 import {
   type ClusterEvent,
   type ClusterView,
@@ -113,20 +114,9 @@ export class Survey {
   async #runRound(): Promise<ClusterView> {
     const { host, cluster, members, canAsk } = this.#deps;
     const [self, ...others] = members();
-    const askedMs = (id: string) => this.#polls.get(id)?.askedMs ?? -1;
-    const due = others.filter(servesViews).map(({ id }) => id)
-      .filter((id) => !this.#polls.get(id)?.pending && canAsk(id))
-      .sort((a, b) => askedMs(a) - askedMs(b)).slice(0, maxPolledPerRound);
-    for (const id of [self.id, ...due]) {
-      const asked = this.#polls.get(id) ?? { askedMs: 0 };
-      this.#polls.set(id, asked);
-      asked.askedMs = host.now();
-      asked.pending = this.#ask(id, asked).finally(() => asked.pending = undefined);
-    }
-    // Do not wait for nodes whose last poll failed.
-    const awaited = [...this.#polls.values()].filter((it) => it.silence === undefined);
-    const answers = Promise.all(awaited.map((it) => it.pending));
-    await raceTimeout<unknown>(host, roundWaitMs, answers, () => {});
+    await this.#poll([self.id, ...this.#due(others.filter(servesViews))]);
+    const drained = this.#due(this.#leftButLinked(others));
+    if (drained.length > 0) await this.#poll(drained);
 
     for (const event of this.#arrived.splice(0).sort((a, b) => a.at - b.at)) {
       this.#history.add({ ...event, id: this.#history.place(-1) }, event.seenBy);
@@ -144,6 +134,37 @@ export class Survey {
       seenFrom: self.id,
       ...buildClusterView([...known.values()], told),
     };
+  }
+
+  /** Returns the ids of those to poll now, the least recently polled first. */
+  #due(nodes: readonly NodeFacts[]): string[] {
+    const askedMs = (id: string) => this.#polls.get(id)?.askedMs ?? -1;
+    return nodes.map(({ id }) => id)
+      .filter((id) => !this.#polls.get(id)?.pending && this.#deps.canAsk(id))
+      .sort((a, b) => askedMs(a) - askedMs(b)).slice(0, maxPolledPerRound);
+  }
+
+  /** A drained node has left the membership, like a stopped one. Only its links show that it runs. */
+  #leftButLinked(nodes: readonly NodeFacts[]): NodeFacts[] {
+    const left = nodes.filter(({ type, state }) => state === "left" && type !== "hyphae");
+    if (left.length === 0) return [];
+    const digests = nodes.filter(servesViews).map(({ id }) => this.#polls.get(id)?.latest);
+    const linked = new Set(digests.flatMap((it) => it?.links.map(({ to }) => to) ?? []));
+    return left.filter(({ id }) => linked.has(id));
+  }
+
+  async #poll(ids: readonly string[]): Promise<void> {
+    const { host } = this.#deps;
+    for (const id of ids) {
+      const asked = this.#polls.get(id) ?? { askedMs: 0 };
+      this.#polls.set(id, asked);
+      asked.askedMs = host.now();
+      asked.pending = this.#ask(id, asked).finally(() => asked.pending = undefined);
+    }
+    // Do not wait for nodes whose last poll failed.
+    const awaited = [...this.#polls.values()].filter((it) => it.silence === undefined);
+    const answers = Promise.all(awaited.map((it) => it.pending));
+    await raceTimeout<unknown>(host, roundWaitMs, answers, () => {});
   }
 
   async #ask(id: string, asked: NodePoll): Promise<void> {
@@ -164,7 +185,7 @@ export class Survey {
       // A node without this plugin responds that it has no views, which is not a failure.
       asked.lacksViews = codeOf(error) === "unhandled";
       if (asked.lacksViews) asked.latest = asked.earlier = undefined;
-      asked.silence = asked.lacksViews ? undefined : textOf(error).slice(0, 300);
+      asked.silence = asked.lacksViews ? undefined : shorten(textOf(error), 300);
     }
   }
 }

@@ -1,4 +1,5 @@
 /** Schemas of view requests and responses between nodes. They are JSON, validated on receipt. */
+import { shorten } from "@mycnet/protocols/text";
 import { Buffer } from "node:buffer";
 import { z } from "zod";
 import { boundedInt, boundedNumber, stringUpTo } from "../../../../core/mod.ts";
@@ -8,7 +9,7 @@ import { maxAnswerBytes, maxEvents, maxListed, maxTables } from "./limits.ts";
 const name = stringUpTo(255);
 /** A truncated string. It is cloned, because a slice would keep the whole string in memory. */
 const truncatedString = (most: number) =>
-  z.string().transform((it) => it.length > most ? structuredClone(it.slice(0, most)) : it);
+  z.string().transform((it) => it.length > most ? structuredClone(shorten(it, most)) : it);
 const text = truncatedString(1001);
 const time = boundedNumber(0, 8e15).transform(Math.floor);
 const health = z.enum(["healthy", "degraded", "unhealthy"]);
@@ -69,6 +70,7 @@ export const questionSchema = z.lazy(() =>
     z.object({ ask: z.literal("clock"), at: time }),
     z.object({ ask: z.literal("view"), view: name }),
     z.object({ ask: z.literal("restarting"), by: name }),
+    z.object({ ask: z.literal("drained") }),
     z.object({ ask: z.literal("action"), action: actionSchema, by: name }),
   ])
 );
@@ -113,6 +115,7 @@ export const digestSchema = z.lazy(() =>
       method: label,
       calls: figure,
       errors: figure,
+      hasFailedLately: z.boolean().optional(),
       p50Ms: figure.optional(),
       p99Ms: figure.optional(),
     })).max(maxListed),
