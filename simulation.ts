@@ -104,7 +104,10 @@ export function simulatedNode(
     "admin": false,
     "http-gateway": false,
   };
-  const store: PluginsConfig = choosesPlugin(options.plugins?.file) ? {} : { file: {} };
+  const isStoreLeftOut = options.defaults === false && !decides;
+  const store: PluginsConfig = isStoreLeftOut || choosesPlugin(options.plugins?.file)
+    ? {}
+    : { file: {} };
   return (host, context) => {
     const created = createNodeWith(catalog, {
       config: false,
@@ -122,7 +125,8 @@ export function simulatedNode(
       },
       plugins: {
         ...overPresets(catalog.builtIns, presets, options.plugins),
-        ...decides && { ...store, raft: { bootstrap: context.claims?.("founder") ?? false } },
+        ...store,
+        ...decides && { raft: { bootstrap: context.claims?.("founder") ?? false } },
       },
     });
     // Not chained: one more promise before the start resolves could change a seed's trace.

@@ -74,7 +74,7 @@ Deno.test("the page shows families and categories, with help, type and the node'
     [
       "# HELP mycnet_node_info Information about this node, as labels. The value is always 1.",
       "# TYPE mycnet_node_info gauge",
-      'mycnet_node_info{node_id="a",cluster="test",type="sclerotia",version="0.1.0"} 1',
+      'mycnet_node_info{node_id="a",cluster="test",type="sclerotia",version="0.1.0",datacenter="ams"} 1',
       "",
       "# HELP mycnet_node_health This node's health: 0 healthy, 1 degraded, 2 unhealthy.",
       "# TYPE mycnet_node_health gauge",

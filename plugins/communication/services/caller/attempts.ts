@@ -29,7 +29,7 @@ import {
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import type { TakeOver } from "../../../../core/node/program.ts";
 import type { CallOutcomes, CountedMethod } from "./outcomes.ts";
-import type { RelatedCalls } from "./failover.ts";
+import type { RelatedCalls, ReturnWait } from "./failover.ts";
 import type { AwaitedCalls } from "./awaited_calls.ts";
 import type { PlaceQueues } from "./place_queue.ts";
 import type { KeyPins } from "./key_pins.ts";
@@ -184,8 +184,8 @@ export interface CallPlan {
   readonly selection: Selection | undefined;
   /** The parent call, if this call is made while serving one. */
   readonly ambient: ParentCall | undefined;
-  /** How long an unavailable node is retried before the call fails over to another. */
-  readonly waitMs: number;
+  /** Set if an unavailable node is retried for a while, before the call fails over to another. */
+  readonly returnWait: ReturnWait | undefined;
   /**
    * For graceful failover: the key of the related calls, which must all be in flight on one node.
    */

@@ -6,7 +6,8 @@
  * until those have finished, and the balancer then chooses a new node.
  *
  * `{ wait }` is for nodes that come back soon, and have state that other nodes would have to
- * rebuild.
+ * rebuild. A node that has stopped gets no attempt that could fail, so the client remembers where each
+ * affinity key has been.
  */
 import { CallError, type ClientOptions, durationMs } from "../../../../core/mod.ts";
 
@@ -14,21 +15,60 @@ import { CallError, type ClientOptions, durationMs } from "../../../../core/mod.
 export interface Failover {
   /** See {@linkcode RelatedCalls}. */
   readonly graceful: boolean;
-  /** How long an unavailable node is retried before the call fails over to another. */
-  readonly waitMs: number;
+  /** Set for `{ wait }`. */
+  readonly wait: ReturnWait | undefined;
 }
+
+/** The most affinity keys whose node one client remembers. The one unused for longest goes first. */
+const maxKeys = 10_000;
 
 /** @throws {CallError} `invalid_argument`. */
 export function failoverOf(given: ClientOptions["failover"] = "immediate"): Failover {
   if (given === "immediate" || given === "graceful") {
-    return { graceful: given === "graceful", waitMs: 0 };
+    return { graceful: given === "graceful", wait: undefined };
   }
   const waitMs = durationMs(given?.wait ?? "");
-  if (waitMs !== undefined) return { graceful: false, waitMs };
+  if (waitMs !== undefined) return { graceful: false, wait: new ReturnWait(waitMs) };
   const message =
     `failover is ${JSON.stringify(given)}; it must be "immediate", "graceful" or an object ` +
     `such as { "wait": "2s" }`;
   throw new CallError("invalid_argument", message);
+}
+
+/** How long one client still waits for the nodes that it has lost. */
+export class ReturnWait {
+  readonly #waitMs: number;
+  readonly #nodeByKey = new Map<string, string>();
+  readonly #lostAtMs = new Map<string, number>();
+
+  constructor(waitMs: number) {
+    this.#waitMs = waitMs;
+  }
+
+  /** Returns the node that the latest call with an affinity key went to. */
+  nodeOf(affinity: string | undefined): string | undefined {
+    return affinity === undefined ? undefined : this.#nodeByKey.get(affinity);
+  }
+
+  /** Returns the time that a lost node has left to return. It counts from the first call here. */
+  leftMs(node: string, nowMs: number): number {
+    const leftMs = this.#lostAtMs.getOrInsert(node, nowMs) + this.#waitMs - nowMs;
+    dropOldest(this.#lostAtMs);
+    return leftMs;
+  }
+
+  /** Records that a node has answered a call. */
+  answered(node: string, affinity: string | undefined): void {
+    this.#lostAtMs.delete(node);
+    if (affinity === undefined) return;
+    this.#nodeByKey.delete(affinity);
+    this.#nodeByKey.set(affinity, node);
+    dropOldest(this.#nodeByKey);
+  }
+}
+
+function dropOldest(map: Map<string, unknown>): void {
+  if (map.size > maxKeys) map.delete(map.keys().next().value!);
 }
 
 interface Group {
