@@ -102,14 +102,15 @@ function problemOf({ state, health, vitals }: PeerInfo): string {
  */
 function partitionedOff(self: Settings, peers: readonly PeerInfo[]): PeerInfo[] {
   const servers = peers.filter((it) => it.type !== "hyphae");
-  const lost = servers.filter((it) => it.state === "dead" || it.state === "suspect");
+  const isLost = (it: PeerInfo): boolean => it.state === "dead" || it.state === "suspect";
+  const lost = servers.filter(isLost);
   if (lost.length < 2) return [];
   const fullNodesIn = (nodes: readonly Pick<PeerInfo, "type">[]): number =>
     nodes.filter((it) => it.type === "sclerotia").length;
   const lacksMajority = 2 * fullNodesIn(lost) >= Math.max(1, fullNodesIn([self, ...servers]));
-  const reached = [self, ...servers.filter((it) => !lost.includes(it))].map((it) => it.datacenter);
+  const reached = [self, ...servers.filter((it) => !isLost(it))].map((it) => it.datacenter);
   const lacksDatacenter = lost.some((it) => it.datacenter && !reached.includes(it.datacenter));
-  return lacksMajority || lacksDatacenter ? lost : [];
+  return lacksMajority || lacksDatacenter ? peers.filter(isLost) : [];
 }
 
 function describePartition(lost: readonly PeerInfo[]): string {

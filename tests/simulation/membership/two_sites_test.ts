@@ -77,7 +77,7 @@ scenario("a site that is cut off says so, and its client restarts", once, async 
   });
   assert.match(
     reasons[0],
-    /seems partitioned: 4 nodes are out of reach \(f1, f2, w1, w2\)/,
+    /seems partitioned: 5 nodes are out of reach \(c1, f1, f2, w1, w2\)/,
   );
   assert.doesNotMatch(reasons.join("\n"), /lower |: dead/);
 
