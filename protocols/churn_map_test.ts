@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { ChurnMap } from "./churn_map.ts";
-import { seeded } from "./testing.ts";
+import { seeded } from "../tests/doubles/protocols/common.ts";
 
 Deno.test("a churn map holds what a Map holds, in the same order, across renewals", () => {
   const random = seeded(1);

@@ -7,7 +7,7 @@ import {
   metricsSources,
 } from "../../core/contracts/telemetry.ts";
 import type { Plugin } from "../../core/kernel/plugin.ts";
-import { seeded } from "../../protocols/testing.ts";
+import { seeded } from "../../tests/doubles/protocols/common.ts";
 import { type StartOptions, startPlugin } from "../../tests/harness/start_plugin.ts";
 import adaptive from "./adaptive.ts";
 import adaptiveBandwidth from "./adaptive_bandwidth.ts";

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { seeded } from "../testing.ts";
+import { seeded } from "../../tests/doubles/protocols/common.ts";
 import { cheaperOfTwo, costOf, type Exponents, RoundRobin } from "./mod.ts";
-import { run, TestServer, testServers } from "./testing.ts";
+import { run, TestServer, testServers } from "../../tests/doubles/protocols/balancing.ts";
 
 const none: Exponents = { connections: 0, latency: 0, load: 0, distance: 0, bandwidth: 0 };
 const adaptive: Exponents = { connections: 3, latency: 3, load: 2, distance: 2, bandwidth: 0 };

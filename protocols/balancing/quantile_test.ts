@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { seeded } from "../testing.ts";
+import { seeded } from "../../tests/doubles/protocols/common.ts";
 import { LatencyQuantile } from "./mod.ts";
 
 Deno.test("about 95 % of answers take no longer than is usual, whatever they take, also after a change", () => {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { AffinityTable, hashText, score, subset } from "./mod.ts";
-import { testServers } from "./testing.ts";
+import { testServers } from "../../tests/doubles/protocols/balancing.ts";
 
 /** Servers as one client sees them. */
 const seenBy = (client: string, ids: readonly string[], distance: (at: number) => number) =>

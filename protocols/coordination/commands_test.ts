@@ -8,7 +8,7 @@ import {
   unpackTransaction,
 } from "./mod.ts";
 import { encode } from "../codec/mod.ts";
-import { put } from "./testing.ts";
+import { put } from "../../tests/doubles/protocols/coordination.ts";
 
 Deno.test("a transaction comes out of a message as it went in", () => {
   const transaction: Transaction = {

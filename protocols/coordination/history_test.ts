@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import { type TableChange, TableHistory } from "./mod.ts";
-import { put, Writer } from "./testing.ts";
+import { put, Writer } from "../../tests/doubles/protocols/coordination.ts";
 
 /** All that a history tells of a table; undefined if it has forgotten some. */
 function since(history: TableHistory, revision: number, table: string): TableChange[] | undefined {

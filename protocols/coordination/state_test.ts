@@ -11,7 +11,7 @@ import {
   SnapshotReader,
   type Transaction,
 } from "./mod.ts";
-import { bytes, put, Writer } from "./testing.ts";
+import { bytes, put, Writer } from "../../tests/doubles/protocols/coordination.ts";
 
 const keys = (state: CoordinationState, table: string) => state.list(table).map(({ key }) => key);
 

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import { ReceiveChannel } from "./delivery.ts";
-import { World } from "./testing.ts";
+import { World } from "../../tests/doubles/protocols/delivery.ts";
 
 type Step = (world: World) => void;
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { FrameError, writeU16, writeU32 } from "./format.ts";
 import { fragmentFlag, FragmentReader, isAssembled } from "./fragment.ts";
-import { runLength } from "./testing.ts";
+import { runLength } from "../../tests/doubles/protocols/frame.ts";
 
 const { first, last, compressed } = fragmentFlag;
 

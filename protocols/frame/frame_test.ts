@@ -12,7 +12,7 @@ import {
   writeMessage,
 } from "./prefix.ts";
 import { FrameReader, PrefixReader } from "./reader.ts";
-import { type Message, plain, readAll, written } from "./testing.ts";
+import { type Message, plain, readAll, written } from "../../tests/doubles/protocols/frame.ts";
 import { messageTypes } from "./types.ts";
 import { FrameWriter } from "./writer.ts";
 

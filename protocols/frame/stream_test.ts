@@ -3,7 +3,7 @@ import { encodeUtf8 } from "../utf8.ts";
 import { headerBytes, readHeader, writeHeader } from "./format.ts";
 import { noFields, writeMessage } from "./prefix.ts";
 import { FrameReader } from "./reader.ts";
-import { readAll, written } from "./testing.ts";
+import { readAll, written } from "../../tests/doubles/protocols/frame.ts";
 import { FrameWriter } from "./writer.ts";
 
 const version = 0x0100;

@@ -5,7 +5,7 @@ import { headerBytes, writeHeader } from "./format.ts";
 import { FragmentReader } from "./fragment.ts";
 import { kind, noFields, priorities } from "./prefix.ts";
 import { FrameReader, PrefixReader } from "./reader.ts";
-import { queue, runLength } from "./testing.ts";
+import { queue, runLength } from "../../tests/doubles/protocols/frame.ts";
 import { messageTypes } from "./types.ts";
 import { FrameWriter } from "./writer.ts";
 

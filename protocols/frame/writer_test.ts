@@ -2,7 +2,7 @@ import fc from "fast-check";
 import assert from "node:assert/strict";
 import { headerBytes } from "./format.ts";
 import { kind, noFields, priorities } from "./prefix.ts";
-import { type Message, queue, readAll, runLength } from "./testing.ts";
+import { type Message, queue, readAll, runLength } from "../../tests/doubles/protocols/frame.ts";
 import { criticalRun, FrameWriter, laneWeights } from "./writer.ts";
 
 const sliceBytes = 1024;

@@ -11,7 +11,7 @@ import {
 } from "../negotiation/mod.ts";
 import { adaptationPlan, AdaptationPolicy, type Sample, type Setting } from "./adaptation.ts";
 import { Renegotiation } from "./renegotiation.ts";
-import { capabilities, control, node, Pair } from "./testing.ts";
+import { capabilities, control, node, Pair } from "../../tests/doubles/protocols/link.ts";
 import type { LinkOptions } from "./types.ts";
 
 const adaptive = defaultProfile("sclerotia", "rhizomorph");

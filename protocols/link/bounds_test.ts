@@ -3,7 +3,7 @@ import { writeU32 } from "../frame/format.ts";
 import { kind, noFields } from "../frame/prefix.ts";
 import { messageTypes } from "../frame/types.ts";
 import type { LinkMachine } from "./machine.ts";
-import { bytes, control, forged, Pair } from "./testing.ts";
+import { bytes, control, forged, Pair } from "../../tests/doubles/protocols/link.ts";
 import { LinkError } from "./types.ts";
 
 const call = messageTypes["service.call"];

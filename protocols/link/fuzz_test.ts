@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { fuzzLink } from "./fuzz.ts";
+import { fuzzLink } from "../../tests/doubles/protocols/link_fuzz.ts";
 
 Deno.test("thousands of mutated streams end links in order, or not at all", () => {
   const report = fuzzLink(1, 10_000);

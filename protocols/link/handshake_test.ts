@@ -3,7 +3,7 @@ import { encode } from "../codec/mod.ts";
 import { headerBytes, readHeader, writeHeader } from "../frame/format.ts";
 import { messageTypes } from "../frame/types.ts";
 import { LinkMachine } from "./machine.ts";
-import { bytes, node, options, Pair, Recorder } from "./testing.ts";
+import { bytes, node, options, Pair, Recorder } from "../../tests/doubles/protocols/link.ts";
 import type { LinkOptions } from "./types.ts";
 
 /** One frame. */

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { headerBytes, readHeader, writeU16, writeU32 } from "../frame/format.ts";
 import { flag, kind, noFields } from "../frame/prefix.ts";
-import { runLength } from "../frame/testing.ts";
+import { runLength } from "../../tests/doubles/protocols/frame.ts";
 import { messageTypes } from "../frame/types.ts";
-import { bytes, capabilities, control, forged, Pair } from "./testing.ts";
+import { bytes, capabilities, control, forged, Pair } from "../../tests/doubles/protocols/link.ts";
 import type { LinkCompression, LinkOptions } from "./types.ts";
 
 const call = messageTypes["service.call"];

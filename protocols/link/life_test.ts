@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { noFields } from "../frame/prefix.ts";
 import { messageTypes } from "../frame/types.ts";
 import { Liveness } from "./liveness.ts";
-import { bytes, Pair } from "./testing.ts";
+import { bytes, Pair } from "../../tests/doubles/protocols/link.ts";
 import { defaultLimits } from "./types.ts";
 
 const call = messageTypes["service.call"];

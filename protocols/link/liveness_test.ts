@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { noFields } from "../frame/prefix.ts";
 import { messageTypes } from "../frame/types.ts";
 import { Liveness, Progress } from "./liveness.ts";
-import { control, Pair } from "./testing.ts";
+import { control, Pair } from "../../tests/doubles/protocols/link.ts";
 import { defaultLimits } from "./types.ts";
 
 const type = messageTypes.custom;

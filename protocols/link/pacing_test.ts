@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { LinkMachine } from "./machine.ts";
-import { bytes, Pair } from "./testing.ts";
+import { bytes, Pair } from "../../tests/doubles/protocols/link.ts";
 
 const type = 0x03ff;
 const batch = new Uint8Array(20_000);

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import { noFields } from "../frame/prefix.ts";
-import { bytes, control, node, Pair, toyDigest } from "./testing.ts";
+import { bytes, control, node, Pair, toyDigest } from "../../tests/doubles/protocols/link.ts";
 import type { LinkOptions, LinkSigner } from "./types.ts";
 
 const type = 0x03ff;

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { kind, noFields } from "../frame/prefix.ts";
 import { messageTypes } from "../frame/types.ts";
 import type { LinkMachine } from "./machine.ts";
-import { bytes, forged, Pair } from "./testing.ts";
+import { bytes, forged, Pair } from "../../tests/doubles/protocols/link.ts";
 import { LinkError } from "./types.ts";
 
 const call = messageTypes["service.call"];

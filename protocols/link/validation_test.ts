@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { kind, type MessageFields, noFields } from "../frame/prefix.ts";
 import { messageTypes } from "../frame/types.ts";
 import { type ValidationLevel, validationLevels } from "../negotiation/mod.ts";
-import { bytes, forged, Pair } from "./testing.ts";
+import { bytes, forged, Pair } from "../../tests/doubles/protocols/link.ts";
 
 const call = messageTypes["service.call"];
 

@@ -4,7 +4,7 @@ import { messageKinds } from "../frame/prefix.ts";
 import { messageTypes } from "../frame/types.ts";
 import { helloLimits } from "../negotiation/mod.ts";
 import vectors from "./vectors/frames.json" with { type: "json" };
-import { read, type Vector, write } from "./vectors/frames.ts";
+import { read, type Vector, write } from "../../tests/doubles/protocols/link_vectors.ts";
 
 const all: readonly Vector[] = vectors;
 

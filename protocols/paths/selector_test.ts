@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { seeded } from "../testing.ts";
+import { seeded } from "../../tests/doubles/protocols/common.ts";
 import { type PathMonitor, PathSelector, type PathSettings, type PathStrategy } from "./mod.ts";
 
 /** A path that delivers in order. A lost packet delays it, as with TCP. */

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import type { LogPosition, RaftEntry } from "./entry.ts";
 import { RaftMachine } from "./machine.ts";
 import type { RaftMessage } from "./messages.ts";
-import { members } from "./testing.ts";
+import { members } from "../../tests/doubles/protocols/raft.ts";
 import type { RaftCommitted } from "./types.ts";
 
 const membership = { members: members([1, 2, 3]) };

@@ -1,6 +1,6 @@
 /** Each rule of a follower or candidate alone, against peers that the test plays. */
 import assert from "node:assert/strict";
-import { entriesAfter, members, ScriptedMember } from "./testing.ts";
+import { entriesAfter, members, ScriptedMember } from "../../tests/doubles/protocols/raft.ts";
 
 const last = { index: 2, term: 1 };
 const heartbeat = { type: "append_request", previous: last, commitIndex: 0, round: 0, entries: [] };

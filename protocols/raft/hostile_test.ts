@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import { RaftMachine } from "./machine.ts";
 import type { RaftMessage } from "./messages.ts";
-import { members, seeded } from "./testing.ts";
+import { members, seeded } from "../../tests/doubles/protocols/raft.ts";
 
 // Small numbers, so that they often meet what is there.
 const number = fc.nat(12);

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { RaftMachine } from "./machine.ts";
 import { decodeRaftMessage, encodeRaftMessage } from "./messages.ts";
-import { members } from "./testing.ts";
+import { members } from "../../tests/doubles/protocols/raft.ts";
 
 /** Three members with instant disks and messages. */
 function group() {

@@ -1,6 +1,6 @@
 /** Each rule of a leader alone, against peers that the test plays. */
 import assert from "node:assert/strict";
-import { members, ScriptedMember } from "./testing.ts";
+import { members, ScriptedMember } from "../../tests/doubles/protocols/raft.ts";
 
 const command = Uint8Array.of(7);
 const idleConfig = { idleHeartbeatMs: 1000 };

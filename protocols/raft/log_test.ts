@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import type { RaftEntry } from "./entry.ts";
 import { RaftLog } from "./log.ts";
 import { encodeMembership } from "./membership.ts";
-import { entriesAfter, members } from "./testing.ts";
+import { entriesAfter, members } from "../../tests/doubles/protocols/raft.ts";
 
 const entry = (index: number, term: number, bytes = 0): RaftEntry => ({
   index,

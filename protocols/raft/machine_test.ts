@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import type { RaftConfig } from "./config.ts";
 import { RaftMachine } from "./machine.ts";
 import type { AppendRequest, RaftMessage, SnapshotRequest } from "./messages.ts";
-import { members, TestMember } from "./testing.ts";
+import { members, TestMember } from "../../tests/doubles/protocols/raft.ts";
 import type { ReadOutcome } from "./types.ts";
 
 const bytes = (length: number) => new Uint8Array(length).fill(7);

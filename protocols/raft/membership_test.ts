@@ -8,7 +8,7 @@ import {
   sameVoters,
   voterIds,
 } from "./membership.ts";
-import { members } from "./testing.ts";
+import { members } from "../../tests/doubles/protocols/raft.ts";
 
 const ids = (count: number, first = 1) => Array.from({ length: count }, (_, at) => first + at);
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import fc from "fast-check";
 import { decodeRaftMessage, encodeRaftMessage, type RaftMessage } from "./messages.ts";
 import { encodeMembership } from "./membership.ts";
-import { members } from "./testing.ts";
+import { members } from "../../tests/doubles/protocols/raft.ts";
 import vectors from "./testdata/messages.json" with { type: "json" };
 
 const header = { from: 1, to: 2 ** 53 - 1, term: 7 };

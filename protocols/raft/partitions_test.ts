@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { Simulation } from "./simulation.ts";
+import { Simulation } from "../../tests/doubles/protocols/raft_simulation.ts";
 
 /** Every way to cut links between members in one direction or both, those that differ only in who is who left out. */
 function* partitions(size: number): Generator<readonly string[]> {

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { RaftLog } from "./log.ts";
 import { membershipLimits } from "./membership.ts";
 import { RestartGuard, termProbe } from "./restart_guard.ts";
-import { members } from "./testing.ts";
+import { members } from "../../tests/doubles/protocols/raft.ts";
 
 const at = (index: number, term = 1) => ({ index, term });
 

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { type Fault, Simulation } from "./simulation.ts";
+import { type Fault, Simulation } from "../../tests/doubles/protocols/raft_simulation.ts";
 
 /** The first seeds: `usual` of them, or `thorough` if `deno test` is given `-- --thorough`. */
 function seeds(usual: number, thorough: number): number[] {

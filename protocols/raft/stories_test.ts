@@ -24,7 +24,7 @@ import assert from "node:assert/strict";
 import type { RaftEntry } from "./entry.ts";
 import { decodeMembership, type RaftMember } from "./membership.ts";
 import type { RaftMessage } from "./messages.ts";
-import { members, TestMember } from "./testing.ts";
+import { members, TestMember } from "../../tests/doubles/protocols/raft.ts";
 
 const idsOf = (text: string) => text.trim().split(/[ ,]+/).map(Number);
 

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { checkLinearizability } from "../linearizability.ts";
-import { seeded } from "../testing.ts";
+import { seeded } from "../../tests/doubles/protocols/common.ts";
 import {
   decodeShardMessages,
   encodeShardMessages,

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { joinBytes } from "../bytes.ts";
-import { seeded } from "../testing.ts";
+import { seeded } from "../../tests/doubles/protocols/common.ts";
 import { type ChannelMessage, ChannelReader, encodeChannelMessage } from "./messages.ts";
 
 const messages: ChannelMessage[] = [

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { seeded } from "../testing.ts";
+import { seeded } from "../../tests/doubles/protocols/common.ts";
 import { ResumableStream, type ResumeReply, type ResumeRequest } from "./stream.ts";
 
 /** One connection: the chunks in flight to each end. */

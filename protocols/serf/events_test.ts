@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { MsgpackWriter } from "../swim/wire/msgpack.ts";
-import { Bench } from "./testing.ts";
+import { Bench } from "../../tests/doubles/protocols/serf.ts";
 import { SerfError } from "./context.ts";
 import { encodeUserEvent } from "./wire/messages.ts";
 

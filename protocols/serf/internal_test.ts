@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { formatAddress } from "../swim/address.ts";
 import { GossipKeyring } from "../swim/wire/envelope.ts";
 import { MsgpackWriter } from "../swim/wire/msgpack.ts";
-import { Bench, swimMember } from "./testing.ts";
+import { Bench, swimMember } from "../../tests/doubles/protocols/serf.ts";
 import type { SerfKeyReply } from "./context.ts";
 import {
   decodeConflictVote,

@@ -2,10 +2,10 @@ import assert from "node:assert/strict";
 import fc from "fast-check";
 import captured from "./testdata/agent_0_9_4.json" with { type: "json" };
 import { MsgpackWriter } from "../swim/wire/msgpack.ts";
-import { seeded } from "../testing.ts";
+import { seeded } from "../../tests/doubles/protocols/common.ts";
 import { serfDefaults } from "./config.ts";
 import { SerfMachine } from "./machine.ts";
-import { Bench, FakeSwim, swimMember } from "./testing.ts";
+import { Bench, FakeSwim, swimMember } from "../../tests/doubles/protocols/serf.ts";
 import { SerfError, type SerfJoinReply } from "./context.ts";
 import {
   decodeIntent,

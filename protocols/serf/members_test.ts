@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { seeded } from "../testing.ts";
+import { seeded } from "../../tests/doubles/protocols/common.ts";
 import { serfDefaults } from "./config.ts";
 import { Members } from "./members.ts";
-import { swimMember } from "./testing.ts";
+import { swimMember } from "../../tests/doubles/protocols/serf.ts";
 
 const hour = 3_600_000;
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { MsgpackWriter } from "../swim/wire/msgpack.ts";
-import { seeded } from "../testing.ts";
-import { Bench, swimMember } from "./testing.ts";
+import { seeded } from "../../tests/doubles/protocols/common.ts";
+import { Bench, swimMember } from "../../tests/doubles/protocols/serf.ts";
 import {
   SerfError,
   type SerfEvent,

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { seeded } from "../testing.ts";
+import { seeded } from "../../tests/doubles/protocols/common.ts";
 import { ChangeBuffer, encodeChange, ReceiptTable } from "./mod.ts";
 
 Deno.test("merged entries have the effect of applying each one", () => {

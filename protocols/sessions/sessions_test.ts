@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { decode, encode } from "../codec/mod.ts";
-import { seeded } from "../testing.ts";
+import { seeded } from "../../tests/doubles/protocols/common.ts";
 import {
   appendEvents,
   type Change,

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { Bench, ping, verdict } from "./testing.ts";
+import { Bench, ping, verdict } from "../../tests/doubles/protocols/swim.ts";
 
 /** Six members whose suspicions last 3112 ms, as all others confirm them, and 18,672 ms at most. */
 function suspecting(config = {}): { bench: Bench; began: number } {

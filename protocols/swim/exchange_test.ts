@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { encodeUtf8 } from "../utf8.ts";
 import { swimPresets } from "./config.ts";
-import { alive, Bench, carry, ping, verdict } from "./testing.ts";
+import { alive, Bench, carry, ping, verdict } from "../../tests/doubles/protocols/swim.ts";
 import { messageType, type Versions } from "./wire/messages.ts";
 
 Deno.test("leaving is told to all, then said to be done; probing ends, pings are answered", () => {

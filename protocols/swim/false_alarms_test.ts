@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { FalseAlarms } from "./false_alarms.ts";
-import { alive, Bench, hostOf, verdict } from "./testing.ts";
+import { alive, Bench, hostOf, verdict } from "../../tests/doubles/protocols/swim.ts";
 
 /** Returns the time from an unanswered ping to the suspicion, after these members have refuted. */
 function patienceAfter(refuters: string, config = {}): number {

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import memberlist from "./testdata/memberlist.json" with { type: "json" };
 import serf from "./testdata/serf.json" with { type: "json" };
-import { seeded } from "../testing.ts";
-import { alive, Bench, toyCipher, unhex } from "./testing.ts";
+import { seeded } from "../../tests/doubles/protocols/common.ts";
+import { alive, Bench, toyCipher, unhex } from "../../tests/doubles/protocols/swim.ts";
 import { GossipKeyring } from "./wire/envelope.ts";
 import { lzwDecode, lzwEncode } from "./wire/lzw.ts";
 import { WireError } from "./wire/msgpack.ts";

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { ack, alive, Bench, carry, verdict } from "./testing.ts";
+import { ack, alive, Bench, carry, verdict } from "../../tests/doubles/protocols/swim.ts";
 
 function clusterOf(size: number, config = {}): Bench {
   const bench = new Bench({ streamFallback: false, deafPeriods: 0, ...config });

@@ -1,6 +1,16 @@
 import assert from "node:assert/strict";
 import type { SwimMember } from "./table.ts";
-import { ack, alive, Bench, carry, hostOf, indirect, nack, ping, verdict } from "./testing.ts";
+import {
+  ack,
+  alive,
+  Bench,
+  carry,
+  hostOf,
+  indirect,
+  nack,
+  ping,
+  verdict,
+} from "../../tests/doubles/protocols/swim.ts";
 
 Deno.test("a probe that is answered in time suspects nobody, and its time is told", () => {
   const heard: [SwimMember["name"], number][] = [];

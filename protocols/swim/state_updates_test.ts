@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { ack, alive, Bench, carry, verdict } from "./testing.ts";
+import { ack, alive, Bench, carry, verdict } from "../../tests/doubles/protocols/swim.ts";
 
 Deno.test("who is said to be alive joins, and the word is passed on", () => {
   const bench = new Bench();

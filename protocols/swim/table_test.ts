@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import assert from "node:assert/strict";
-import { seeded } from "../testing.ts";
+import { seeded } from "../../tests/doubles/protocols/common.ts";
 import { encodeUtf8 } from "../utf8.ts";
 import { formatAddress, parseIp } from "./address.ts";
 import { MemberRecordPool } from "./member_records.ts";
@@ -13,7 +13,7 @@ import {
   swimPresets,
 } from "./config.ts";
 import { MemberTable, outranks, stateNames, stateOf } from "./table.ts";
-import { alive, Bench, verdict } from "./testing.ts";
+import { alive, Bench, verdict } from "../../tests/doubles/protocols/swim.ts";
 import { TransmitQueue } from "./transmit_queue.ts";
 
 function hold(store: MemberRecordPool, name: string, incarnation = 1, meta = "") {

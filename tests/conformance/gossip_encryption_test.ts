@@ -4,7 +4,7 @@ import { randomBytes } from "node:crypto";
 import { gcmCipher, loadCipherFor } from "../../plugins/cluster/membership/swim/cipher.ts";
 import memberlist from "../../protocols/swim/testdata/memberlist.json" with { type: "json" };
 import serf from "../../protocols/swim/testdata/serf.json" with { type: "json" };
-import { hex, messagesOf, unhex } from "../../protocols/swim/testing.ts";
+import { hex, messagesOf, unhex } from "../doubles/protocols/swim.ts";
 import {
   checkCrc,
   crcOverhead,

@@ -1,6 +1,6 @@
 /** Test helpers: a host with a manual clock, and plugins that record their starts and stops. */
 import { z } from "zod";
-import { seeded } from "../../protocols/testing.ts";
+import { seeded } from "./protocols/common.ts";
 import { repeatEvery } from "../../core/kit/time.ts";
 import {
   createLogger,

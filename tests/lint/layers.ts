@@ -165,7 +165,8 @@ export function checkLayers(
         say(`imports "${specifier}", and there is no such file`);
         continue;
       }
-      if (file.path.startsWith("protocols/") && !target.startsWith("protocols/")) {
+      const isDouble = test && target.startsWith("tests/doubles/protocols/");
+      if (file.path.startsWith("protocols/") && !target.startsWith("protocols/") && !isDouble) {
         say(`imports "${target}" out of protocols/, which is published alone: turn it round`);
         continue;
       }

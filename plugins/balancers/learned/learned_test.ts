@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import type { AttemptOutcome, Candidate } from "../../../core/contracts/services.ts";
-import { seeded } from "../../../protocols/testing.ts";
+import { seeded } from "../../../tests/doubles/protocols/common.ts";
 import { startPlugin } from "../../../tests/harness/start_plugin.ts";
 import { callsPerTrial, LearnedChooser, maxServers, maxTrials } from "./chooser.ts";
 import { LatencyModel, sizeFeature, toLog, toMs } from "./model.ts";

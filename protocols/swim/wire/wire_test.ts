@@ -3,7 +3,7 @@ import memberlist from "../testdata/memberlist.json" with { type: "json" };
 import serf from "../testdata/serf.json" with { type: "json" };
 import { crc32 } from "../../crc32.ts";
 import { encodeUtf8 } from "../../utf8.ts";
-import { hex, messagesOf, toyCipher, unhex } from "../testing.ts";
+import { hex, messagesOf, toyCipher, unhex } from "../../../tests/doubles/protocols/swim.ts";
 import {
   checkCrc,
   compress,

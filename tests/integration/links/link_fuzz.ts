@@ -8,7 +8,7 @@
  * (`--from <number> --millions 0` runs that one alone).
  */
 import { parseArgs } from "node:util";
-import { fuzzLink } from "../../../protocols/link/fuzz.ts";
+import { fuzzLink } from "../../doubles/protocols/link_fuzz.ts";
 
 const { values } = parseArgs({
   options: {

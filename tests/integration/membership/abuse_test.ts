@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { GossipKeyring } from "@mycnet/protocols/swim";
 import type { Node } from "../../../mod.ts";
 import { gcmCipher } from "../../../plugins/cluster/membership/swim/cipher.ts";
-import { alive, ping, verdict } from "../../../protocols/swim/testing.ts";
+import { alive, ping, verdict } from "../../doubles/protocols/swim.ts";
 import { seal } from "../../../protocols/swim/wire/envelope.ts";
 import { messageType } from "../../../protocols/swim/wire/messages.ts";
 import { withoutLeaks } from "../../harness/leaks.ts";

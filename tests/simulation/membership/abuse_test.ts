@@ -18,7 +18,7 @@ import {
   ping,
   toyCipher,
   verdict,
-} from "../../../protocols/swim/testing.ts";
+} from "../../doubles/protocols/swim.ts";
 import {
   compress,
   seal,
@@ -27,7 +27,7 @@ import {
 } from "../../../protocols/swim/wire/envelope.ts";
 import { messageType, writeVersions } from "../../../protocols/swim/wire/messages.ts";
 import { MsgpackWriter } from "../../../protocols/swim/wire/msgpack.ts";
-import { seeded } from "../../../protocols/testing.ts";
+import { seeded } from "../../doubles/protocols/common.ts";
 
 const maxJump = 2 ** 16;
 const key = new Uint8Array(32).fill(3);

@@ -7,7 +7,7 @@
  * carry messages of some types.
  */
 import { parseIp, type SwimConfig, type SwimEvent, swimPresets } from "@mycnet/protocols/swim";
-import { messagesOf, verdict } from "../../../protocols/swim/testing.ts";
+import { messagesOf, verdict } from "../../doubles/protocols/swim.ts";
 import { messageType, writeAlive } from "../../../protocols/swim/wire/messages.ts";
 import { MsgpackWriter } from "../../../protocols/swim/wire/msgpack.ts";
 import { encodeUtf8 } from "../../../protocols/utf8.ts";

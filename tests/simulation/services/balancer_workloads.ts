@@ -1,7 +1,7 @@
 /** Workloads that compare balancers on whole nodes in virtual time, for tests and benchmarks. */
 import { z } from "zod";
 import { defineService } from "../../../mod.ts";
-import { seeded } from "../../../protocols/testing.ts";
+import { seeded } from "../../doubles/protocols/common.ts";
 import { simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
 
 const method = { input: z.instanceof(Uint8Array), output: z.void() };

@@ -4,7 +4,7 @@ import fc from "fast-check";
 import assert from "node:assert/strict";
 import { kind, priorities } from "../../../../protocols/frame/prefix.ts";
 import { FrameReader } from "../../../../protocols/frame/reader.ts";
-import { queue, readAll } from "../../../../protocols/frame/testing.ts";
+import { queue, readAll } from "../../../../tests/doubles/protocols/frame.ts";
 import { FrameWriter } from "../../../../protocols/frame/writer.ts";
 import type { Connection } from "../../../../core/contracts/transport.ts";
 import { FakeHost } from "../../../../tests/doubles/kernel.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { type ChannelMessage, encodeChannelMessage } from "@mycnet/protocols/resume";
-import { seeded } from "../../../../protocols/testing.ts";
+import { seeded } from "../../../../tests/doubles/protocols/common.ts";
 import { connectionPair } from "../../../../tests/doubles/connections.ts";
 import type { Wire } from "../../../../tests/doubles/network.ts";
 import { TwoNetworks } from "../../../../tests/doubles/paths.ts";

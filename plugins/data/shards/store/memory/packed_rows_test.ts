@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { seeded } from "../../../../../protocols/testing.ts";
+import { seeded } from "../../../../../tests/doubles/protocols/common.ts";
 import { PackedRows } from "./packed_rows.ts";
 
 const filled = (length, byte) => new Uint8Array(length).fill(byte);

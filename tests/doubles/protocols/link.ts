@@ -2,16 +2,16 @@
  * Test helpers: two connected link machines on a manual clock, with all events recorded. Not
  * exported by the package.
  */
-import { writeU32 } from "../frame/format.ts";
-import { type MessageFields, noFields, writeMessage } from "../frame/prefix.ts";
-import { messageTypes } from "../frame/types.ts";
-import { FrameWriter } from "../frame/writer.ts";
-import type { NodeDescription } from "../identity.ts";
-import type { LinkCapabilities } from "../negotiation/mod.ts";
-import { decodeUtf8, encodeUtf8 } from "../utf8.ts";
-import { controlFrame } from "./control.ts";
-import { LinkMachine } from "./machine.ts";
-import type { LinkCloseReason, LinkHandler, LinkOptions } from "./types.ts";
+import { writeU32 } from "../../../protocols/frame/format.ts";
+import { type MessageFields, noFields, writeMessage } from "../../../protocols/frame/prefix.ts";
+import { messageTypes } from "../../../protocols/frame/types.ts";
+import { FrameWriter } from "../../../protocols/frame/writer.ts";
+import type { NodeDescription } from "../../../protocols/identity.ts";
+import type { LinkCapabilities } from "../../../protocols/negotiation/mod.ts";
+import { decodeUtf8, encodeUtf8 } from "../../../protocols/utf8.ts";
+import { controlFrame } from "../../../protocols/link/control.ts";
+import { LinkMachine } from "../../../protocols/link/machine.ts";
+import type { LinkCloseReason, LinkHandler, LinkOptions } from "../../../protocols/link/types.ts";
 
 /** A non-cryptographic 32-byte digest that depends on every input byte. */
 export function toyDigest(bytes: Uint8Array): Uint8Array {

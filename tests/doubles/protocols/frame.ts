@@ -1,9 +1,9 @@
 /** Test helpers that encode and decode whole message frames. Not exported by the package. */
-import { type Compressor, FragmentReader } from "./fragment.ts";
-import { laneOf, type MessageFields, writeMessage } from "./prefix.ts";
-import { FrameReader, PrefixReader } from "./reader.ts";
-import { messageTypes } from "./types.ts";
-import { FrameWriter } from "./writer.ts";
+import { type Compressor, FragmentReader } from "../../../protocols/frame/fragment.ts";
+import { laneOf, type MessageFields, writeMessage } from "../../../protocols/frame/prefix.ts";
+import { FrameReader, PrefixReader } from "../../../protocols/frame/reader.ts";
+import { messageTypes } from "../../../protocols/frame/types.ts";
+import { FrameWriter } from "../../../protocols/frame/writer.ts";
 
 const version = 0x0100;
 

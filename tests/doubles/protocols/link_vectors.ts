@@ -2,19 +2,24 @@
  * Converts frames to and from plain data, using the protocol's own readers and writers. Used for
  * the golden vectors; not exported by the package.
  */
-import { headerBytes, readHeader, readU16, readU32 } from "../../frame/format.ts";
-import { fragmentFlag, writeFragment } from "../../frame/fragment.ts";
-import { laneOf, type MessageFields, messageKinds, writeMessage } from "../../frame/prefix.ts";
-import { PrefixReader } from "../../frame/reader.ts";
-import { plain } from "../../frame/testing.ts";
+import { headerBytes, readHeader, readU16, readU32 } from "../../../protocols/frame/format.ts";
+import { fragmentFlag, writeFragment } from "../../../protocols/frame/fragment.ts";
+import {
+  laneOf,
+  type MessageFields,
+  messageKinds,
+  writeMessage,
+} from "../../../protocols/frame/prefix.ts";
+import { PrefixReader } from "../../../protocols/frame/reader.ts";
+import { plain } from "./frame.ts";
 import {
   type MessageTypeName,
   messageTypeName,
   messageTypes,
   type ResetCode,
-} from "../../frame/types.ts";
-import { FrameWriter } from "../../frame/writer.ts";
-import { decodeHello, encodeHello, type Hello } from "../../negotiation/mod.ts";
+} from "../../../protocols/frame/types.ts";
+import { FrameWriter } from "../../../protocols/frame/writer.ts";
+import { decodeHello, encodeHello, type Hello } from "../../../protocols/negotiation/mod.ts";
 import {
   type Accept,
   controlFrame,
@@ -26,7 +31,7 @@ import {
   writeCredit,
   writePing,
   writeReset,
-} from "../control.ts";
+} from "../../../protocols/link/control.ts";
 
 /**
  * A decoded frame: its type, its version and the fields of that type. Bytes are written as

@@ -1,13 +1,13 @@
 /** Test helpers: a Serf machine on a fake SWIM machine that only records its calls. */
-import type { SwimEvent } from "../swim/context.ts";
-import type { Swim } from "../swim/machine.ts";
-import type { SwimMember } from "../swim/table.ts";
-import type { Versions } from "../swim/wire/messages.ts";
-import { seeded } from "../testing.ts";
-import { type SerfConfig, serfDefaults } from "./config.ts";
-import type { SerfEvent, SerfHandler, SerfOptions } from "./context.ts";
-import { SerfMachine } from "./machine.ts";
-import { encodeTags, type Tags } from "./wire/messages.ts";
+import type { SwimEvent } from "../../../protocols/swim/context.ts";
+import type { Swim } from "../../../protocols/swim/machine.ts";
+import type { SwimMember } from "../../../protocols/swim/table.ts";
+import type { Versions } from "../../../protocols/swim/wire/messages.ts";
+import { seeded } from "./common.ts";
+import { type SerfConfig, serfDefaults } from "../../../protocols/serf/config.ts";
+import type { SerfEvent, SerfHandler, SerfOptions } from "../../../protocols/serf/context.ts";
+import { SerfMachine } from "../../../protocols/serf/machine.ts";
+import { encodeTags, type Tags } from "../../../protocols/serf/wire/messages.ts";
 
 const serfVersions: Versions = [1, 5, 2, 2, 5, 5];
 

@@ -5,7 +5,7 @@
  * Frames may be lost or duplicated even on a live link, which is harsher than a real one. Either
  * side may restart. The model records what the application would observe.
  */
-import { type ReceiveChannel, SendChannel, Senders } from "./delivery.ts";
+import { type ReceiveChannel, SendChannel, Senders } from "../../../protocols/delivery/delivery.ts";
 
 /** A numbered message. */
 export interface Item {

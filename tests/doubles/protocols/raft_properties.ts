@@ -11,9 +11,9 @@
  *
  * Not exported by the package.
  */
-import type { RaftEntry } from "./entry.ts";
-import type { State, TestMember } from "./testing.ts";
-import type { RaftWrite, ReadOutcome } from "./types.ts";
+import type { RaftEntry } from "../../../protocols/raft/entry.ts";
+import type { State, TestMember } from "./raft.ts";
+import type { RaftWrite, ReadOutcome } from "../../../protocols/raft/types.ts";
 
 /** A member's log, reconstructed from its writes. */
 interface Log {

@@ -2,12 +2,18 @@
  * Fixtures for the Raft tests: a driver for one member, a disk that loses unsynced writes, and a
  * state that is easy to compare. Not exported by the package.
  */
-import type { RaftConfig } from "./config.ts";
-import { RaftMachine } from "./machine.ts";
-import type { RaftMember, RaftMembership } from "./membership.ts";
-import type { RaftMessage } from "./messages.ts";
-import type { RaftEntry, RaftSnapshot } from "./entry.ts";
-import type { PieceRequest, RaftBallot, RaftStored, RaftWrite, ReadOutcome } from "./types.ts";
+import type { RaftConfig } from "../../../protocols/raft/config.ts";
+import { RaftMachine } from "../../../protocols/raft/machine.ts";
+import type { RaftMember, RaftMembership } from "../../../protocols/raft/membership.ts";
+import type { RaftMessage } from "../../../protocols/raft/messages.ts";
+import type { RaftEntry, RaftSnapshot } from "../../../protocols/raft/entry.ts";
+import type {
+  PieceRequest,
+  RaftBallot,
+  RaftStored,
+  RaftWrite,
+  ReadOutcome,
+} from "../../../protocols/raft/types.ts";
 
 /** Returns a seeded generator of numbers in [0, 1) (mulberry32). */
 export function seeded(seed: number): () => number {

@@ -2,7 +2,7 @@
  * A queueing simulation in virtual time for comparing balancing strategies. Each server handles one
  * request at a time, and calls arrive at random.
  */
-import { type Choosable, PeakEwma } from "./mod.ts";
+import { type Choosable, PeakEwma } from "../../../protocols/balancing/mod.ts";
 
 /** A simulated server. */
 export class TestServer implements Choosable {

@@ -1,11 +1,21 @@
 /** Test helpers. Not exported by the package. */
-import { seeded } from "../testing.ts";
-import { encodeUtf8 } from "../utf8.ts";
-import { type SwimConfig, swimPresets } from "./config.ts";
-import type { SwimDelegate, SwimEvent, SwimOptions, SwimStream } from "./context.ts";
-import { SwimMachine } from "./machine.ts";
-import type { SwimMember } from "./table.ts";
-import { checkCrc, crcOverhead, eachOfCompound, type GossipCipher } from "./wire/envelope.ts";
+import { seeded } from "./common.ts";
+import { encodeUtf8 } from "../../../protocols/utf8.ts";
+import { type SwimConfig, swimPresets } from "../../../protocols/swim/config.ts";
+import type {
+  SwimDelegate,
+  SwimEvent,
+  SwimOptions,
+  SwimStream,
+} from "../../../protocols/swim/context.ts";
+import { SwimMachine } from "../../../protocols/swim/machine.ts";
+import type { SwimMember } from "../../../protocols/swim/table.ts";
+import {
+  checkCrc,
+  crcOverhead,
+  eachOfCompound,
+  type GossipCipher,
+} from "../../../protocols/swim/wire/envelope.ts";
 import {
   AckFields,
   AliveFields,
@@ -20,8 +30,8 @@ import {
   writeNack,
   writePing,
   writeVerdict,
-} from "./wire/messages.ts";
-import { MsgpackReader, MsgpackWriter } from "./wire/msgpack.ts";
+} from "../../../protocols/swim/wire/messages.ts";
+import { MsgpackReader, MsgpackWriter } from "../../../protocols/swim/wire/msgpack.ts";
 
 const lenient = new TextDecoder();
 

@@ -1,6 +1,10 @@
 /** Helpers for the coordination tests. */
-import type { CoordinationCommand, TableWrite, Transaction } from "./commands.ts";
-import { type AppliedCommand, CoordinationState } from "./state.ts";
+import type {
+  CoordinationCommand,
+  TableWrite,
+  Transaction,
+} from "../../../protocols/coordination/commands.ts";
+import { type AppliedCommand, CoordinationState } from "../../../protocols/coordination/state.ts";
 
 /** Encodes a string as UTF-8. */
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);

@@ -10,15 +10,20 @@
  * Not exported by the package. `deno task fuzz` runs millions of streams, and a test runs
  * thousands.
  */
-import { joinBytes } from "../bytes.ts";
-import { headerBytes } from "../frame/format.ts";
-import { noFields } from "../frame/prefix.ts";
-import { runLength } from "../frame/testing.ts";
-import { messageTypes } from "../frame/types.ts";
-import { textOf } from "../text.ts";
-import { LinkMachine } from "./machine.ts";
-import { bytes, capabilities, node, options, Pair } from "./testing.ts";
-import type { LinkCloseReason, LinkHandler, LinkLimits, LinkOptions } from "./types.ts";
+import { joinBytes } from "../../../protocols/bytes.ts";
+import { headerBytes } from "../../../protocols/frame/format.ts";
+import { noFields } from "../../../protocols/frame/prefix.ts";
+import { runLength } from "./frame.ts";
+import { messageTypes } from "../../../protocols/frame/types.ts";
+import { textOf } from "../../../protocols/text.ts";
+import { LinkMachine } from "../../../protocols/link/machine.ts";
+import { bytes, capabilities, node, options, Pair } from "./link.ts";
+import type {
+  LinkCloseReason,
+  LinkHandler,
+  LinkLimits,
+  LinkOptions,
+} from "../../../protocols/link/types.ts";
 
 /** The results of a fuzzing run. */
 export interface FuzzReport {

@@ -4,18 +4,22 @@
  * It injects message loss, duplication and reordering, one-way partitions, pauses, crashes that
  * lose or tear unsynced writes, membership changes, leadership transfers and snapshots. Optionally,
  * one disk loses synced data, in place of membership changes. `run` throws if an event violates a
- * safety property (properties.ts).
+ * safety property (raft_properties.ts).
  *
  * Not exported by the package.
  */
-import type { RaftConfig } from "./config.ts";
-import type { RaftMachine } from "./machine.ts";
-import { agreed, type RaftMember } from "./membership.ts";
-import { decodeRaftMessage, encodeRaftMessage, type RaftMessage } from "./messages.ts";
-import { SafetyChecker } from "./properties.ts";
-import { members, seeded, TestMember, type Watcher } from "./testing.ts";
-import type { RaftEntry } from "./entry.ts";
-import type { RaftWrite } from "./types.ts";
+import type { RaftConfig } from "../../../protocols/raft/config.ts";
+import type { RaftMachine } from "../../../protocols/raft/machine.ts";
+import { agreed, type RaftMember } from "../../../protocols/raft/membership.ts";
+import {
+  decodeRaftMessage,
+  encodeRaftMessage,
+  type RaftMessage,
+} from "../../../protocols/raft/messages.ts";
+import { SafetyChecker } from "./raft_properties.ts";
+import { members, seeded, TestMember, type Watcher } from "./raft.ts";
+import type { RaftEntry } from "../../../protocols/raft/entry.ts";
+import type { RaftWrite } from "../../../protocols/raft/types.ts";
 
 /** Short timeouts and small limits, so that a brief run reaches every limit. */
 const config: Partial<RaftConfig> = {
