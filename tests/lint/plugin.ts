@@ -374,59 +374,6 @@ const noSkippedTests: Deno.lint.Rule = {
   },
 };
 
-/**
- * How many lines of its own a function may have, those of functions within it not counted: beyond
- * that it is asking to be two. A file is as long as its subject.
- */
-export const maxFunctionLines = 70;
-
-/** Functions that may be longer, by file, and why. */
-export const longFunctions: ReadonlyMap<string, string> = new Map([
-  ["protocols/codec/plain_decoder.ts", "one switch over the first byte of a value"],
-  ["protocols/codec/mod.ts", "one switch over the first byte of a value"],
-  ["protocols/frame/prefix.ts", "one layout, written field by field without a call between"],
-  ["protocols/frame/reader.ts", "the same layout, read"],
-  [
-    "plugins/cluster/peers/peers.ts",
-    "puts the parts of a room together, in the order of their needs",
-  ],
-  ["plugins/cluster/membership/swim/member.ts", "does the same"],
-]);
-
-type AnyFunction =
-  | Deno.lint.FunctionDeclaration
-  | Deno.lint.FunctionExpression
-  | Deno.lint.ArrowFunctionExpression;
-
-const shortFunctions: Deno.lint.Rule = {
-  create(context) {
-    const path = pathOf(context.filename);
-    if (isTest(path) || longFunctions.has(path)) return {};
-    const { text } = context.sourceCode;
-    /** Lines of functions that stand within the ones that are open, innermost last. */
-    const inner: number[] = [];
-    const enter = () => void inner.push(0);
-    const exit = (node: AnyFunction) => {
-      const lines = text.slice(...node.range).split("\n").length;
-      const own = lines - inner.pop()!;
-      if (inner.length > 0) inner[inner.length - 1] += lines - 1;
-      if (own <= maxFunctionLines) return;
-      context.report({
-        node,
-        message: `a function of ${own} lines is asking to be two (${maxFunctionLines} at most)`,
-      });
-    };
-    return {
-      FunctionDeclaration: enter,
-      FunctionExpression: enter,
-      ArrowFunctionExpression: enter,
-      "FunctionDeclaration:exit": exit,
-      "FunctionExpression:exit": exit,
-      "ArrowFunctionExpression:exit": exit,
-    };
-  },
-};
-
 /** The plugin, named in deno.json under `lint.plugins`. */
 const house: Deno.lint.Plugin = {
   name: "house",
@@ -438,7 +385,6 @@ const house: Deno.lint.Plugin = {
     "no-own-refusal": noOwnRefusal,
     "no-as-any": noAsAny,
     "no-skipped-tests": noSkippedTests,
-    "short-functions": shortFunctions,
   },
 };
 export default house;

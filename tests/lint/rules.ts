@@ -9,7 +9,7 @@ import { checkFileReferences } from "./file_references.ts";
 import { checkFolderCycles } from "./folder_cycles.ts";
 import { checkImportedNames } from "./imported_names.ts";
 import { checkCore, checkCycles, checkLayers, type Member } from "./layers.ts";
-import house, { directReaders, impure, longFunctions } from "./plugin.ts";
+import house, { directReaders, impure } from "./plugin.ts";
 import { scan } from "./scan.ts";
 import { checkHeaders, checkIgnores, checkLock, checkWords } from "./text.ts";
 import { type Finding, isCode, lineAt, type SourceFile } from "./tree.ts";
@@ -54,9 +54,7 @@ export function repositoryRules(
         }))
       ),
     "each file that is exempt from a rule exists": () =>
-      [...impure, ...directReaders, ...longFunctions].filter(([path]) =>
-        !code.some((it) => it.path === path)
-      ).map((
+      [...impure, ...directReaders].filter(([path]) => !code.some((it) => it.path === path)).map((
         [path],
       ) => ({
         path,

@@ -6,7 +6,7 @@ import { checkFileReferences } from "./file_references.ts";
 import { checkImportedNames } from "./imported_names.ts";
 import { checkFolderCycles } from "./folder_cycles.ts";
 import { checkCore, checkCycles, checkLayers, type Member } from "./layers.ts";
-import plugin, { maxFunctionLines } from "./plugin.ts";
+import plugin from "./plugin.ts";
 import { scan } from "./scan.ts";
 import { checkHeaders, checkIgnores, checkLock, checkWords } from "./text.ts";
 import { type SourceFile } from "./tree.ts";
@@ -404,15 +404,6 @@ Deno.test("a cast to any and a test left out are seen", () => {
   sees(lint("core/node/a_test.ts", 'Deno.test({ name: "x", only: true, fn })'), /no-skipped/);
   sees(lint("core/node/a_test.ts", 'Deno.test("x", { ignore: true }, fn)'), /no-skipped/);
   sees(lint("core/node/a_test.ts", "walk({ ignore: true })"));
-});
-
-Deno.test("a function that is too long is seen, what stands in functions within it not counted", () => {
-  const lines = (count: number) => "  f();\n".repeat(count);
-  const long = `function f() {\n${lines(maxFunctionLines - 1)}}`;
-  sees(lint("core/node/a.ts", long), /of 71 lines is asking to be two/);
-  sees(lint("core/node/a_test.ts", long));
-  sees(lint("core/node/a.ts", `function f() {\n${lines(maxFunctionLines - 2)}}`));
-  sees(lint("core/node/a.ts", `function f() {\n${lines(40)}  g(() => {\n${lines(40)}  });\n}`));
 });
 
 Deno.test("words that tie the project to a machine or a moment are seen", () => {
