@@ -1,4 +1,4 @@
-/** Makes the manual's page of limits from the constants that enforce them. */
+/** Makes the manual's page of limits from their constants. List each limit that users can reach. */
 import { codecLimits } from "@mycnet/protocols/codec";
 import { coordinationLimits } from "@mycnet/protocols/coordination";
 import { sporeLimits } from "@mycnet/protocols/spore";

@@ -1,5 +1,5 @@
 /**
- * Helpers for calling users' callbacks safely.
+ * Helpers for calling users' callbacks safely. Each callback that is not awaited runs through them.
  *
  * A callback that is typed to return nothing may still be async, and any object with a `then` may
  * act as a promise. Every rejection must be handled, because an unhandled one ends the process.

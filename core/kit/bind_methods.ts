@@ -1,5 +1,6 @@
 /**
- * Binds a class's methods, so that programs can destructure them: `const { serve } = node`.
+ * Binds a class's methods, so that programs can destructure them: `const { serve } = node`. Every
+ * object that is passed to users' code needs this.
  *
  * A method is bound when it is read, so objects that are created for each message cost nothing
  * extra. Long-lived objects cache the bound method: binding costs 50 ns each time, and caching 1 µs

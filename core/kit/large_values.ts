@@ -1,5 +1,6 @@
 /**
- * Validates large values without collecting all of their problems.
+ * Validates large values without collecting all of their problems. All input goes through
+ * `parseValue` for that.
  *
  * A schema library reports every problem, at several hundred bytes each. A list of 340,000 empty
  * objects is less than 1 MiB of JSON, but its problems fill a heap. The standard interface cannot

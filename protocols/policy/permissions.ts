@@ -1,4 +1,7 @@
-/** Decides what one node may do. Every check of the policy ends here. */
+/**
+ * Decides what one node may do. Every check of the policy ends here. A new method of `Node` or frame
+ * type fails tests/simulation/access/operations_test.ts until it is covered there.
+ */
 import { isShared } from "./frames.ts";
 import { compilePattern, type Matcher, patternFor, withPlaceholder } from "./patterns.ts";
 import {

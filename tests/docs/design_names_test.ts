@@ -10,7 +10,7 @@ import { rootPath, startDeno, tempFolder } from "../harness/processes.ts";
 import { compileMs } from "../harness/wait.ts";
 import { root } from "../lint/tree.ts";
 
-const page = Deno.readTextFileSync(`${rootPath}DESIGN_NAMES.md`);
+const page = Deno.readTextFileSync(`${rootPath}core/DESIGN_NAMES.md`);
 /** `node.` starts a method in the first part, and a key in the second. */
 const [aboutCalls, aboutKeys] = page.split("## Configuration keys");
 

@@ -1,5 +1,5 @@
 /**
- * How HTTP clients treat `HTTP_PROXY` and its siblings.
+ * How HTTP clients treat `HTTP_PROXY` and its siblings. Make every such client with this file.
  *
  * Deno sends even a request for a loopback address to the proxy, which then has its credentials, and
  * cannot reach this machine's server. So such requests connect directly, as those of Go do.

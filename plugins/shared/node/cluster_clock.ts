@@ -1,4 +1,7 @@
-/** The time on which most nodes agree, for schedules that one wrong clock must not disturb. */
+/**
+ * The time on which most nodes agree. What cannot be undone follows it: expiry, timers, delays and
+ * retention. So one wrong clock deletes nothing.
+ */
 import { type Host, type Slot, slot } from "../../../core/mod.ts";
 
 /** What a comparison with other nodes' clocks has found. */
