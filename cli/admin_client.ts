@@ -5,6 +5,7 @@
  * its admin address to a note file in its state folder. A crash leaves the file behind, so if there
  * are several, only nodes that respond count.
  */
+import { isNodeId } from "@mycnet/protocols/identity";
 import {
   activeStateDir,
   adminNotePath,
@@ -104,6 +105,14 @@ async function localNodes(stateDir: string): Promise<readonly LocalNode[]> {
     found.push({ id: name, address: note.address, token: await readToken(stateDir, name) });
   }
   return found.sort((a, b) => a.id < b.id ? -1 : 1);
+}
+
+/** Returns the worker of `--workers` that has this id, if any. It is never chosen by default. */
+async function namedWorker(
+  stateDir: string,
+  id: string | undefined,
+): Promise<readonly LocalNode[]> {
+  return isNodeId(id) ? await localNodes(`${clusterPaths(stateDir).workers}/${id}`) : [];
 }
 
 /** How long an endpoint gets to show that it speaks HTTP/2, in ms. */
@@ -235,7 +244,7 @@ export async function findAdmin(context: Context, choice: NodeChoice = {}): Prom
   if (given && token) return { address: originOf(given), token };
   const folder = await stateFolder(io, options);
   const stateDir = options["state-dir"] === undefined ? await activeStateDir(folder) : folder;
-  const nodes = await localNodes(stateDir);
+  const nodes = [...await localNodes(stateDir), ...await namedWorker(stateDir, options.node)];
   if (given) {
     const address = originOf(given);
     return { address, token: nodes.find((it) => it.address === address)?.token };

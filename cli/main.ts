@@ -34,6 +34,7 @@ import { type CliProgram, denoIo, Output, runCli } from "./mod.ts";
 import { withPortOffset } from "./port_offset.ts";
 import type { Invocation } from "./program.ts";
 import { typedCommand } from "./typed_command.ts";
+import { withoutPublicPorts } from "./workers/role.ts";
 import type { DialToJoin, ListedPlugin, StartOptions } from "./runtime.ts";
 
 /** Loads the plugin instances that a configuration file names with `use`, mostly the user's own. */
@@ -150,17 +151,20 @@ export async function main(
 // reload, whichever form the file uses for its plugins.
 
 /** The options that override plugin settings. */
-export type Overlay = Pick<StartOptions, "adminAddress" | "seeds" | "portOffset" | "node">;
+export type Overlay = Pick<
+  StartOptions,
+  "adminAddress" | "seeds" | "portOffset" | "node" | "isLocalWorker"
+>;
 
 /**
  * Returns a function that applies the overrides to the resolved plugin entries. @throws `usage` if
  * an option's plugin is disabled.
  */
 export function overlay(
-  { adminAddress, seeds = [], portOffset = 0, node }: Overlay,
+  { adminAddress, seeds = [], portOffset = 0, node, isLocalWorker }: Overlay,
 ): (entries: Entry[]) => Entry[] {
   return (entries) => {
-    let changed = entries;
+    let changed = isLocalWorker ? withoutPublicPorts(entries) : entries;
     if (portOffset > 0) {
       changed = changed.map((it) => withPortOffset(it, portOffset, node?.bindAddress));
     }

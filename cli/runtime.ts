@@ -14,7 +14,11 @@ export interface StartOptions {
     readonly id?: string;
     readonly bindAddress?: string;
     readonly stateDir?: string;
+    readonly memoryLimit?: string;
+    readonly type?: "rhizomorph";
   };
+  /** True for a worker of `--workers`, which leaves the public ports to its node. */
+  readonly isLocalWorker?: boolean;
   /** Overrides the admin endpoint's bind address. */
   readonly adminAddress?: string;
   /** Is added to every port that the node listens on, except those of the overrides above. */

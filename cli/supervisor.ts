@@ -56,8 +56,10 @@ export function isInNodeContainer(env: CliIo["env"], pid: number): boolean {
 
 /** The dependencies of a supervisor. */
 export interface Supervision {
-  /** The child's command line. It must stop when its standard input ends. */
+  /** The child's command line. It must stop when its standard input ends. It is read at each start. */
   readonly command: readonly string[];
+  /** Variables that the child gets besides this process's. */
+  readonly env?: Readonly<Record<string, string>>;
   readonly host: Pick<Host, "now" | "sleep" | "random">;
   /** Resolves at the next request to stop. */
   readonly asked: () => Promise<unknown>;
@@ -125,12 +127,12 @@ export async function supervise(supervision: Supervision): Promise<number> {
 
 /** Runs a command once, and returns its exit status with a description. */
 export async function runOnce(
-  { command, readOutput }: Supervision,
+  { command, env, readOutput }: Supervision,
   started: (child: Deno.ChildProcess) => void,
 ): Promise<Pick<Deno.CommandStatus, "code" | "signal"> & { readonly how: string }> {
   let child: Deno.ChildProcess;
   try {
-    child = start(command, readOutput === undefined ? "inherit" : "piped");
+    child = start(command, env, readOutput === undefined ? "inherit" : "piped");
   } catch (error) {
     if (error instanceof MycnetError) throw error;
     // Transient: the program is being replaced, or the machine is short of memory.
@@ -145,12 +147,13 @@ export async function runOnce(
 
 function start(
   [program, ...args]: readonly string[],
+  env: Supervision["env"],
   output: "inherit" | "piped",
 ): Deno.ChildProcess {
   try {
     return new Deno.Command(program, {
       args,
-      env: { [supervisedVariable]: "1" },
+      env: { ...env, [supervisedVariable]: "1" },
       stdin: "piped",
       stdout: output,
       stderr: output,

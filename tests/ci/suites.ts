@@ -118,6 +118,9 @@ export const extendedTests: readonly string[] = [
   "tests/interop/serf_survival_test.ts",
   // tests/simulation/poison/, and the kill test of sessions
   "tests/integration/poison/out_of_memory_test.ts",
+  // workers_test.ts
+  "tests/integration/cli/workers_deploy_test.ts",
+  "tests/deployment/package/workers_upgrade_test.ts",
   // demo_test.ts
   "tests/integration/cli/demo_drills_test.ts",
   "tests/integration/cli/demo_interrupt_test.ts",

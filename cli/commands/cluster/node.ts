@@ -18,6 +18,7 @@ import {
   errorFields,
   type Host,
   type LogLevel,
+  type LogSink,
   MycnetError,
   parseAddress,
   parseDuration,
@@ -28,6 +29,7 @@ import {
 import { AppResources } from "../../app_resources.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
 import { envFileOptions, envFilePaths, loadEnvFiles, withEnvFiles } from "../../env_files.ts";
+import type { CliIo } from "../../io.ts";
 import { type LogFormat, logFormats, logLevels, openLog } from "../../logging.ts";
 import { loadApp, moduleSpecifier } from "../../module.ts";
 import { oneOf } from "../../one_of.ts";
@@ -37,6 +39,7 @@ import { configOf } from "../../state_folder.ts";
 import { inspectOptions, openInspector } from "../../inspector.ts";
 import { StopRequests } from "../../stop_requests.ts";
 import { isSupervised, supervise } from "../../supervisor.ts";
+import { numberInGroup } from "../../workers/role.ts";
 
 /** The time after which a module that has not returned causes a warning, in ms. */
 const slowModuleMs = 10_000;
@@ -74,6 +77,11 @@ const options = {
     value: "DIR",
     description: "The state folder; overrides node.stateDir.",
   },
+  "memory-limit": {
+    type: "string",
+    value: "SIZE",
+    description: "Overrides node.memoryLimit. With --workers, all processes share it.",
+  },
   seed: {
     type: "string",
     multiple: true,
@@ -96,6 +104,11 @@ const options = {
   supervise: {
     type: "boolean",
     description: "Restart the node after a crash or a restart request (needs --allow-run).",
+  },
+  workers: {
+    type: "string",
+    value: "N",
+    description: "Also run N workers, and supervise them and the node (needs --allow-run).",
   },
   watch: {
     type: "boolean",
@@ -128,9 +141,13 @@ function portOffsetOf(text: string): number {
 /** Returns the options that override the configuration file. */
 function overridesOf(
   { io, options: given }: CommandContext<typeof options>,
-): Pick<StartOptions, "node" | "adminAddress" | "seeds" | "portOffset"> {
+): Pick<StartOptions, "node" | "adminAddress" | "seeds" | "portOffset" | "isLocalWorker"> {
   const { id, bind, admin, seed, "port-offset": offset, "state-dir": stateDir } = given;
+  const memoryLimit = given["memory-limit"];
+  const isLocalWorker = (numberInGroup(io) ?? 0) > 0;
   const node = {
+    ...(isLocalWorker ? { type: "rhizomorph" as const } : {}),
+    ...(memoryLimit === undefined ? {} : { memoryLimit }),
     ...(id === undefined ? {} : { id }),
     ...(bind === undefined ? {} : { bindAddress: checked("--bind", bind, parseHostPort) }),
     ...(stateDir === undefined ? {} : { stateDir: resolve(io.cwd, stateDir) }),
@@ -140,6 +157,7 @@ function overridesOf(
     ...(admin === undefined ? {} : { adminAddress: checked("--admin", admin, parseHostPort) }),
     ...(seed.length === 0 ? {} : { seeds: seed.map((it) => checked("--seed", it, parseAddress)) }),
     ...(offset === undefined ? {} : { portOffset: portOffsetOf(offset) }),
+    ...(isLocalWorker ? { isLocalWorker } : {}),
   };
 }
 
@@ -188,7 +206,7 @@ function announce(node: RunningNode, out: Output, verbose: boolean): void {
 /** The command line that runs the same node as a child, which ends with this process. */
 async function childCommand(context: CommandContext<typeof options>): Promise<string[]> {
   const { runtime, out, positionals } = context;
-  const { supervise: _supervise, watch: _watch, ...others } = context.options;
+  const { supervise: _supervise, watch: _watch, workers: _workers, ...others } = context.options;
   const given = Object.entries({ ...others, json: out.json, "exit-with-stdin": true });
   const written = given.flatMap(([name, value]) => {
     if (typeof value === "boolean") return value ? [`--${name}`] : [];
@@ -197,15 +215,37 @@ async function childCommand(context: CommandContext<typeof options>): Promise<st
   return [...await runtime.program(), "node", ...positionals, ...written];
 }
 
-/** Runs the node as a child of this process, for `--supervise` or `--watch`. */
+function isParent({ options: given }: CommandContext<typeof options>): boolean {
+  return given.supervise || given.watch || given.workers !== undefined;
+}
+
+/** Runs the node as a child of this process, for `--supervise`, `--workers` or `--watch`. */
 async function runAsParent(context: CommandContext<typeof options>): Promise<number> {
   const { out, runtime, positionals: [module] } = context;
   const io = withEnvFiles(context.io, context.options);
-  const { supervise: supervises, watch: watches } = context.options;
+  const { supervise: supervises, watch: watches, workers: count } = context.options;
   if (supervises && watches) {
     throw new MycnetError("usage", "--watch and --supervise cannot be combined");
   }
+  if (count !== undefined && watches) {
+    throw new MycnetError("usage", "--watch and --workers cannot be combined", {
+      remedy: "Use `mycnet dev --watch --workers <count>`.",
+    });
+  }
   using requests = new StopRequests(context.io, context.options["exit-with-stdin"]);
+  if (count !== undefined) {
+    overridesOf(context); // Refuses invalid addresses, before the workers' follow from them.
+    const { runGroup } = await import("../../workers/group.ts");
+    const positionals = context.positionals.map((it) =>
+      URL.canParse(it) ? it : resolve(io.cwd, it)
+    );
+    return await runGroup({ ...context, io }, {
+      count,
+      requests,
+      commandOf: (own) =>
+        childCommand({ ...context, positionals, options: { ...context.options, ...own } }),
+    });
+  }
   const supervision = {
     command: await childCommand(context),
     host: runtime.host,
@@ -217,6 +257,25 @@ async function runAsParent(context: CommandContext<typeof options>): Promise<num
   const files = watchedFiles(io, module, context.options.config, runtime.invocation);
   if (module !== undefined) await moduleSpecifier(module, io.cwd);
   return await watch({ ...supervision, ...files, envPaths: envFilePaths(io, context.options) });
+}
+
+/** The processes of `--workers` share their output, so each names itself in its log. */
+function sinkOf({ io, options: given }: CommandContext<typeof options>, sink: LogSink): LogSink {
+  if (numberInGroup(io) === undefined) return sink;
+  return (level, message, fields) => sink(level, message, { process: given.id, ...fields });
+}
+
+/**
+ * Resolves at the second request to stop. A process of `--workers` ignores that, because systemd
+ * signals it as well as its parent does. The parent kills it if need be.
+ */
+async function secondRequest(
+  io: CliIo,
+  first: Promise<unknown>,
+  requests: StopRequests,
+): Promise<undefined> {
+  await first;
+  await (numberInGroup(io) === undefined ? requests.next() : new Promise(() => {}));
 }
 
 function abortedBy(request: Promise<unknown>): AbortSignal {
@@ -233,7 +292,7 @@ async function stop(node: RunningNode, reason: string, resources: AppResources):
 
 async function run(context: CommandContext<typeof options>): Promise<number> {
   const { io, out, runtime } = context;
-  if (context.options.supervise || context.options.watch) return await runAsParent(context);
+  if (isParent(context)) return await runAsParent(context);
   loadEnvFiles(io, context.options);
   const level = oneOf<LogLevel>(context.options["log-level"], logLevels, "--log-level") ?? "info";
   const format = oneOf<LogFormat>(context.options["log-format"], logFormats, "--log-format") ??
@@ -245,6 +304,7 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   using _inspector = await openInspector(context.options, (text) => out.note(text));
   const file = await configOf(io, context.options.config);
   await using log = await openLog(io.stderr, () => runtime.host.wallTime(), level, format);
+  const sink = sinkOf(context, log.sink);
 
   using resources = new AppResources(runtime.host, (text) => out.note(text));
   const first = requests.next();
@@ -256,7 +316,7 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
     node: await runtime.startNode({
       config: file?.path,
       cwd: io.cwd,
-      log: log.sink,
+      log: sink,
       logLevel: level,
       signal,
       supervised: isSupervised((name) => io.env(name), runtime.invocation.launcherPid ?? Deno.pid),
@@ -266,13 +326,13 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   }));
   starting.catch(() => {}); // Prevents an unhandled rejection if the start is abandoned.
   // One signal during start-up waits for it to finish. A second signal does not.
-  const impatient = first.then(() => requests.next()).then(() => undefined);
+  const impatient = secondRequest(io, first, requests);
   const started = await Promise.race([starting, impatient]).catch((error) => {
     if (!signal.aborted || error !== signal.reason) throw error;
   });
   if (started === undefined) return exitCodes.interrupted;
   const { node, app } = started;
-  using _stray = logStrayErrors({ now: () => runtime.host.now(), log: createLogger(log.sink) });
+  using _stray = logStrayErrors({ now: () => runtime.host.now(), log: createLogger(sink) });
   const { id: nodeId } = node; // A stopped node no longer has its id.
   const ending = Promise.race([first, node.closed.then(() => undefined)]);
   try {
@@ -316,6 +376,7 @@ export const node: Command = defineCommand({
     "node [module] [options]",
     "node app.ts",
     "node --watch app.ts",
+    "node app.ts --workers 8",
     "node --id b --port-offset 1 --seed 127.0.0.1:7000",
   ],
   details: "The module's default export is a function that receives the node:\n" +

@@ -333,6 +333,13 @@ export async function nodeTypeOf(
   }
 }
 
+/** Returns the state folder of the node that runs this one with `--workers`, if there is one. */
+function enclosingStateDirs({ id, stateDir }: FixedSettings): string[] {
+  const outer = resolve(stateDir, "../..");
+  const isInside = /-w\d+$/.test(id) && stateDir === resolve(clusterPaths(outer).workers, id);
+  return isInside ? [outer] : [];
+}
+
 async function fixedSettingsOf(config: z.output<typeof settingsConfig>): Promise<FixedSettings> {
   const { node, baseDir, defaultPort } = config;
   const stateDir = resolve(baseDir, node.stateDir);
@@ -398,7 +405,9 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
     const fixed = await fixedSettingsOf(scope.config);
     const { stateDir } = fixed;
     // Not the folder itself: other files that users put there may be shared.
-    for (const path of Object.values(clusterPaths(stateDir))) scope.contribute(privatePaths, path);
+    for (const folder of [stateDir, ...enclosingStateDirs(fixed)]) {
+      for (const path of Object.values(clusterPaths(folder))) scope.contribute(privatePaths, path);
+    }
     // A client holds no copy and no vote.
     const detectedMachine = fixed.type === "hyphae" ? undefined : scope.host.machineName?.();
     const settings = {

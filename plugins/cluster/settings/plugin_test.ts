@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
+import { z } from "zod";
+import { capability, definePlugin, live, privatePaths } from "../../../core/mod.ts";
 import { type Settings, settings } from "../../../core/contracts/node.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { Kernel } from "../../../core/kernel/kernel.ts";
@@ -246,4 +248,28 @@ Deno.test("a memory limit above the container's is lowered to it, with a warning
   assert.deepEqual(warnings, []);
   assert.equal(await limitOf("2Gi"), 512);
   assert.deepEqual(warnings.map((it) => it.memoryLimit), ["2Gi"]);
+});
+
+Deno.test("a worker beside a node treats that node's keys as private too", async () => {
+  async function privatePathsOf(id: string, stateDir: string): Promise<string[]> {
+    await using kernel = new Kernel(host);
+    const config = { node: { id, stateDir }, baseDir: "/nonexistent" };
+    const reader = definePlugin({
+      name: "reader",
+      summary: "Lists the private paths.",
+      provides: listed,
+      needs: { paths: live(privatePaths), settings },
+      config: z.strictObject({}),
+      setup: ({ needs }) => ({ paths: needs.paths }),
+    });
+    await kernel.apply([
+      { id: "settings", plugin: settingsPlugin, config },
+      { id: "reader", plugin: reader },
+    ]);
+    return [...kernel.get(listed).paths];
+  }
+  const listed = capability("listed");
+  const key = "/nonexistent/.mycnet/ca.key";
+  assert.ok((await privatePathsOf("a-w1", ".mycnet/workers/a-w1")).includes(key));
+  assert.ok(!(await privatePathsOf("b", ".mycnet/workers/b")).includes(key));
 });

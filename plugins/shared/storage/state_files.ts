@@ -261,6 +261,8 @@ export interface ClusterPaths {
   readonly joiningKey: string;
   /** The state folder of the separate cluster that `mycnet dev` runs. */
   readonly dev: string;
+  /** The parent of the state folders of the workers that `mycnet node --workers` runs. */
+  readonly workers: string;
   /** Held while the folder is being changed. */
   readonly lock: string;
 }
@@ -302,6 +304,7 @@ export function clusterPaths(stateDir: string): ClusterPaths {
     founder: join(stateDir, "founder"),
     joiningKey: join(stateDir, "join.key"),
     dev: join(stateDir, "dev"),
+    workers: join(stateDir, "workers"),
     lock: join(stateDir, "init.lock"),
   };
 }
