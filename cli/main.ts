@@ -87,7 +87,8 @@ export function cliRuntime(
     dialToJoin,
     app,
     invocation,
-    program: async () => (await import("./program.ts")).nodeProgram(invocation, denoIo()),
+    program: async (options) =>
+      (await import("./program.ts")).nodeProgram(invocation, denoIo(), options),
     startNode: ({ config, node, cwd, log, logLevel, supervised, readyAfter, signal, ...over }) =>
       createNodeWith(catalog.withPlugins(pluginsOfOptions(over)), {
         cwd,

@@ -22,8 +22,18 @@ export interface Invocation {
 
 const nodePermissions = ["net", "read", "write", "env", "sys"] as const;
 
+/** Options of {@linkcode nodeProgram}. */
+export interface ProgramOptions {
+  /** Names the project's runtime as the project does, so that it may be another at the next start. */
+  readonly followsProject?: boolean;
+}
+
 /** The command line that runs this program as a node, up to the name of the command. */
-export function nodeProgram(invocation: Invocation, io: Pick<CliIo, "env" | "cwd">): string[] {
+export function nodeProgram(
+  invocation: Invocation,
+  io: Pick<CliIo, "env" | "cwd">,
+  { followsProject = false }: ProgramOptions = {},
+): string[] {
   if (Deno.build.standalone) return [Deno.execPath()];
   const { isCustom, launcherPid } = invocation;
   // An application may need more than a node does, and must behave alike however it is started.
@@ -31,8 +41,11 @@ export function nodeProgram(invocation: Invocation, io: Pick<CliIo, "env" | "cwd
     ? ["--allow-all"]
     : nodePermissions.map((it) => `--allow-${it}`);
   const flags = resolutionFlags(io.cwd);
-  const inProject = isCustom || flags.length > 0 ? undefined : projectEntry(io);
-  return denoRun(granted, inProject ?? [...flags, ...entryOf(invocation)]);
+  const own = [...flags, ...entryOf(invocation)];
+  if (isCustom || (flags.length > 0 && !followsProject)) return denoRun(granted, own);
+  const inProject = projectEntry(io);
+  const hasSameFlags = flags.every((it) => inProject?.includes(it));
+  return denoRun(granted, inProject !== undefined && hasSameFlags ? inProject : own);
 }
 
 /** The command line that runs this program as a node of the demo. */

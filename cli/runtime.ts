@@ -1,7 +1,7 @@
 /** The command line's interface to the rest of the runtime, implemented in main.ts. */
 import type { Connection, Host, LogLevel, LogSink, NodeControl } from "../core/mod.ts";
 import type { NodeConfig } from "../core/node/config/options.ts";
-import type { Invocation } from "./program.ts";
+import type { Invocation, ProgramOptions } from "./program.ts";
 
 /** Options for starting a node. */
 export interface StartOptions {
@@ -112,7 +112,7 @@ export interface CliRuntime {
   /** Connects to a node in order to join it. Rejects as `Transport.dial`. */
   readonly dialToJoin: DialToJoin;
   /** Returns the command line that starts this program for a node, up to the command's name. */
-  program(): Promise<readonly string[]>;
+  program(options?: ProgramOptions): Promise<readonly string[]>;
   /** How this program was started. */
   readonly invocation: Invocation;
   /** The application that is built into this program, if there is one. */

@@ -206,13 +206,14 @@ function announce(node: RunningNode, out: Output, verbose: boolean): void {
 /** The command line that runs the same node as a child, which ends with this process. */
 async function childCommand(context: CommandContext<typeof options>): Promise<string[]> {
   const { runtime, out, positionals } = context;
-  const { supervise: _supervise, watch: _watch, workers: _workers, ...others } = context.options;
+  const { supervise: _supervise, watch: _watch, workers, ...others } = context.options;
   const given = Object.entries({ ...others, json: out.json, "exit-with-stdin": true });
   const written = given.flatMap(([name, value]) => {
     if (typeof value === "boolean") return value ? [`--${name}`] : [];
     return [value ?? []].flat().map((it) => `--${name}=${it}`);
   });
-  return [...await runtime.program(), "node", ...positionals, ...written];
+  const program = await runtime.program({ followsProject: workers !== undefined });
+  return [...program, "node", ...positionals, ...written];
 }
 
 function isParent({ options: given }: CommandContext<typeof options>): boolean {
