@@ -1,7 +1,6 @@
 /** Divides a memory limit among a node and its workers. */
 import { totalmem } from "node:os";
-import { MycnetError } from "../../core/mod.ts";
-import { mebibyte, minMemoryLimitBytes, parseByteSize } from "../../core/kit/byte_size.ts";
+import { mebibyte, minMemoryLimitBytes, MycnetError, parseByteSize } from "../../core/mod.ts";
 import type { CliIo } from "../io.ts";
 import { memoryEnvironment } from "../memory_flags.ts";
 
