@@ -25,6 +25,7 @@ export const impure: ReadonlyMap<string, string> = new Map([
   ["core/kernel/real_host.ts", "it is the real Host"],
   ["packaging/node_js/files.ts", "it stands in for Deno, below any Host"],
   ["packaging/node_js/open_file.ts", "it stands in for Deno, below any Host"],
+  ["plugins/operations/admin/dashboard/intent.js", "it runs in a browser"],
   ["plugins/operations/admin/dashboard/state.js", "it runs in a browser"],
   ["simulator/traps.ts", "it replaces these very functions while a simulation runs"],
   [

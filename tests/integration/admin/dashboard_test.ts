@@ -99,7 +99,7 @@ browserTest(
         ["node/fern?tab=calls", "adaptive"],
         ["node/fern?tab=plugins", "messenger"],
         ["node/fern?tab=configuration", '"<b>x"'],
-        ["timeline?q=reed", "node failed"],
+        ["timeline?node=reed", "node failed"],
       ]
     ) {
       await go(page, path);
@@ -173,7 +173,7 @@ browserTest(
     await act("Restart", "Restart node");
     await moss.closed;
     assert.equal(moss.restarting, true);
-    await go(page, "timeline?q=moss restart");
+    await go(page, "timeline?node=moss&q=restart");
     await shows(page, "operator action", "tr");
   },
 );

@@ -33,7 +33,7 @@ browserTest("what is cut is marked, and searches reach all that a node has", asy
 
   await go(page, "logs?q=needle");
   await shows(page, "The needle");
-  await go(page, "logs?q=node-2 needle");
+  await go(page, "logs?node=node-2&q=needle");
   await shows(page, "Another needle");
   assert.doesNotMatch(await page.locator("main").innerText(), /The needle/);
 
@@ -82,7 +82,7 @@ browserTest("failures and changes are shown as they are", async (browser) => {
 browserTest("a drained node is shown as drained", async (browser) => {
   await using it = await application(2);
   await it.node.get(views).act("node-2", { do: "drain" }, "test");
-  const page = await it.open(browser, "timeline?q=node-2");
+  const page = await it.open(browser, "timeline?node=node-2");
   await shows(page, "node drained");
   assert.doesNotMatch(await page.locator("main").innerText(), /node left/);
   await go(page, "node/node-2");

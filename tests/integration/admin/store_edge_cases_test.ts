@@ -57,7 +57,7 @@ browserTest("a page whose keys were deleted does not call the store empty", asyn
   await shows(it.page, "k150", "td");
   await it.store.delete("k150");
   const note = it.page.locator(".empty", { hasText: /^No/ });
-  assert.equal(await note.textContent(), "No more keys. Select First to see the earlier ones.");
+  assert.equal(await note.textContent(), "No more. Select First to see the earlier ones.");
   await press(it.page, "First");
   await shows(it.page, "k100", "td");
 });

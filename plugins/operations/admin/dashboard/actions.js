@@ -13,7 +13,7 @@ const select = (label, name, options, unset) =>
       "select",
       { name },
       unset && h("option", { value: "" }, unset),
-      options.map((it) => h("option", it)),
+      options.map((it) => h("option", { key: it }, it)),
     ),
   );
 
@@ -59,7 +59,7 @@ const actions = {
   drain: {
     label: "Drain",
     question: "Drain",
-    effect: "The node accepts no new work until it is restarted. " +
+    effect: "The node accepts no new work. Only a restart ends a drain. " +
       "Work that outlasts its drain timeout is aborted.",
     confirm: "Drain node",
     isDestructive: true,
@@ -107,13 +107,18 @@ export function actionButtons(node) {
   )
     .map(([name, { label, hindrance, isDestructive }]) => {
       const title = hindrance?.(node) || undefined;
-      const onClick = () => update({ asking: { name, id: node.id } });
+      // A disabled button would tell its reason only to a mouse.
+      const onClick = () => title ? notify(title) : update({ asking: { name, id: node.id } });
       const selector = name === "remove"
         ? "button.danger.solid"
         : isDestructive
         ? "button.danger"
         : "button";
-      return h(selector, { key: name, title, disabled: title !== undefined, onClick }, label);
+      return h(
+        selector,
+        { key: name, title, "aria-disabled": title !== undefined, onClick },
+        label,
+      );
     });
 }
 

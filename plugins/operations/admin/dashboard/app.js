@@ -4,7 +4,8 @@
 import { confirmation } from "./actions.js";
 import { api } from "./api.js";
 import { coordination } from "./coordination.js";
-import { drawWithFocus } from "./focus.js";
+import { drawWithFocus, revealAgain } from "./focus.js";
+import { ignoreRepeatedKeys } from "./intent.js";
 import { logs } from "./logs.js";
 import { map } from "./map.js";
 import { node } from "./node.js";
@@ -139,15 +140,28 @@ function readOnlyNote() {
   );
 }
 
+/** @param {string} refusal @param {Session} session */
+function refusalNote(refusal, { name, scope }) {
+  return h(
+    "p.note.degraded",
+    { role: "alert" },
+    `The sign-in URL was refused: ${refusal} You are still signed in as ${name}, with the scope ${scope}. `,
+    h("button", { onClick: () => update({ refusal: undefined }) }, "Dismiss"),
+  );
+}
+
 function app() {
-  const { session, cluster, isLive, notice } = state;
-  if (session === undefined) return null;
+  const { session, cluster, isLive, notice, refusal, startError } = state;
+  if (session === undefined) {
+    const failure = h("p.note.unhealthy", `Could not connect to the node: ${startError}`);
+    return h("main.card.gate", logo(), startError === undefined ? empty("Loading…") : failure);
+  }
   if (session.name === undefined) {
     return h(
       "main.card.gate",
       logo(),
       h("h1", "Sign in"),
-      session.refusal && h("p.note.degraded", session.refusal),
+      refusal && h("p.note.degraded", refusal),
       h("p", "Run this command on the node's machine, then open the URL that it prints."),
       h("pre", "mycnet dashboard"),
     );
@@ -166,8 +180,11 @@ function app() {
           { role: "alert" },
           `${cluster.seenFrom} is not responding. Showing the cluster as of ${time(cluster.at)}.`,
         ),
+      refusal !== undefined && refusalNote(refusal, session),
       session.scope !== "operate" && readOnlyNote(),
-      cluster === undefined ? empty("Loading…") : drawn(draw, id),
+      cluster === undefined
+        ? empty(isLive ? "Loading…" : "Could not load the cluster's state. Trying again…")
+        : drawn(draw, id),
       h("p.quiet.zone", "All times are in UTC."),
     ),
     confirmation(),
@@ -177,6 +194,7 @@ function app() {
 
 root.dataset.theme = localStorage.theme ?? "";
 const container = /** @type {HTMLElement} */ (document.getElementById("app"));
+container.replaceChildren(); // The text for a page whose scripts have not loaded.
 let isNewPage = false;
 addEventListener("draw", () => {
   drawWithFocus(() => render(app(), container), isNewPage);
@@ -200,4 +218,7 @@ addEventListener("keydown", (event) => {
   event.preventDefault();
   /** @type {HTMLElement | null} */ (document.querySelector("[type=search]"))?.focus();
 });
+addEventListener("click", revealAgain);
+ignoreRepeatedKeys();
+update();
 start();

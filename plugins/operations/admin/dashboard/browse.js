@@ -3,7 +3,7 @@
 /** @import { Child, PathPrefix, Props } from "./types.ts" */
 import { messageOf, notify, reload, state, update } from "./state.js";
 import { displayName } from "./stores.js";
-import { choose, h } from "./ui.js";
+import { choose, chosen, h } from "./ui.js";
 
 export const refreshMs = 3000;
 /** Each read of jobs or runs is audited. */
@@ -65,10 +65,14 @@ export function requestProps(isBusy, send) {
 /** @param {string} subject */
 export const isPending = (subject) => pending.has(subject);
 
-/** A button that makes a change. @param {Change} change */
-export function changeButton(change) {
+/**
+ * A button that makes a change.
+ * @param {Change} change
+ * @param {string} key A button with another key never takes over this one's focus.
+ */
+export function changeButton(change, key = change.label) {
   const props = requestProps(isPending(change.subject), () => perform(change));
-  return h(change.question ? "button.danger" : "button", props, change.label);
+  return h(change.question ? "button.danger" : "button", { ...props, key }, change.label);
 }
 
 /** Selects a job, or a run with its first steps. @param {string} id */
@@ -99,7 +103,9 @@ export function idFinder(kind, all) {
     choose(kind, `${data.get(kind)}`);
     selectId(`${data.get("id")}`);
   };
-  const options = all.map(({ name }) => h("option", { key: name }, name));
+  const options = all.map(({ name }) =>
+    h("option", { key: name, selected: name === chosen(kind) }, name)
+  );
   return h(
     "form.tools.finder",
     { onSubmit },

@@ -173,7 +173,7 @@ export function bulkDialog() {
 /** A button that opens the dialog. @param {string} label @param {Operation} operation */
 export function operationButton(label, operation) {
   const onClick = () => count(begin(operation, {}));
-  return h(operation.isDestructive ? "button.danger" : "button", { onClick }, label);
+  return h(operation.isDestructive ? "button.danger" : "button", { key: label, onClick }, label);
 }
 
 /**

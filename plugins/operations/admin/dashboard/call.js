@@ -1,7 +1,8 @@
 /** A call from a form: its request, and its answer as it arrives. */
 // @ts-check
 /** @import { FormCall, MethodDescription } from "./types.ts" */
-import { messageOf, update, urlOf } from "./state.js";
+import { idempotencyOf } from "./intent.js";
+import { isTransient, messageOf, update, urlOf } from "./state.js";
 
 /** Of a longer answer, this many characters of its start and of its end are shown. */
 const keptLength = 10_000;
@@ -73,11 +74,26 @@ async function showStream(response, shown) {
 }
 
 /**
+ * Posts with an idempotency key, so that a call whose answer was lost can be sent again.
+ * @param {string} url
+ * @param {RequestInit & { headers: Record<string, string> }} init
+ */
+async function postOnce(url, init) {
+  const { headers, settle } = idempotencyOf(url, init.body);
+  const response = await fetch(url, { ...init, headers: { ...init.headers, ...headers } });
+  const text = await response.clone().text(); // The answer may still break off.
+  const problem = response.ok ? {} : JSON.parse(text);
+  const cannotKeepKeys = problem.code === "plugin_missing" && problem.mayHaveRun === false;
+  if (cannotKeepKeys || !isTransient(response.status)) settle();
+  return cannotKeepKeys ? await fetch(url, init) : response;
+}
+
+/**
  * Calls a method, and shows the answer in `state.call`.
  * @param {string} service
  * @param {MethodDescription} method
  * @param {FormData} data The form, with a session's `key` and an upload's `items`.
- * @param {() => unknown} readInput
+ * @param {() => string | undefined} readInput Returns JSON text.
  */
 export async function call(service, method, data, readInput) {
   const stop = new AbortController();
@@ -86,12 +102,13 @@ export async function call(service, method, data, readInput) {
   update({ call: shown });
   const streams = method.kind === "stream" || method.kind === "duplex";
   try {
-    const input = JSON.stringify(readInput());
+    const input = readInput();
     const url = urlOf("POST /services/:service/:method", {
       params: { service, method: method.name },
       query: { key: data.get("key")?.toString() },
     });
-    const response = await fetch(url, {
+    const post = method.kind === "unary" && !method.idempotent ? postOnce : fetch;
+    const response = await post(url, {
       method: "POST",
       signal: stop.signal,
       headers: {

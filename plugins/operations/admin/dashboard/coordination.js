@@ -47,17 +47,24 @@ function locks({ locks }) {
   }, "No locks are held and no elections are active.");
 }
 
+/** @param {ViewTypes["jobs"]["jobs"][number]} job */
+function runHistory({ name, runs }) {
+  const marks = runs.toReversed().map((run) => h(`i.${runTones[run.state]}`));
+  return runs.length > 0 && h(
+    "details",
+    h("summary", { "aria-label": `The runs of ${name}` }, h("span.runs", marks)),
+    runs.map(({ at, node, state, error }) =>
+      h(".wrap", badge(runTones[state], state), ` ${time(at)} on ${node}`, error && `: ${error}`)
+    ),
+  );
+}
+
 /** @param {ViewTypes["jobs"]} view */
 function jobs({ jobs }) {
-  /** @param {ViewTypes["jobs"]["jobs"][number]["runs"][number]} run */
-  const mark = (run) =>
-    h(`i.${runTones[run.state]}`, {
-      title: `${time(run.at)} on ${run.node}: ${run.error ?? run.state}`,
-    });
   return table(jobs, {
     Job: (it) => it.name,
     Schedule: (it) => h("span.mono", `${it.pattern} ${it.timeZone}`),
-    Runs: (it) => h("span.runs", it.runs.toReversed().map(mark)),
+    Runs: runHistory,
     "Last run": ({ runs: [run] }) =>
       run &&
       h(

@@ -16,6 +16,7 @@ import failovers from "./failovers.js" with { type: "text" };
 import focus from "./focus.js" with { type: "text" };
 import icon from "./icon.svg" with { type: "text" };
 import index from "./index.html" with { type: "text" };
+import intent from "./intent.js" with { type: "text" };
 import logs from "./logs.js" with { type: "text" };
 import map from "./map.js" with { type: "text" };
 import moments from "./moments.js" with { type: "text" };
@@ -52,6 +53,7 @@ export const files: ReadonlyMap<string, string> = new Map(Object.entries({
   "focus.js": focus,
   "icon.svg": icon,
   "index.html": index,
+  "intent.js": intent,
   "logs.js": logs,
   "map.js": map,
   "moments.js": moments,

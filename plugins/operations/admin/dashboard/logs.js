@@ -2,7 +2,7 @@
 // @ts-check
 /** @import { LogLine } from "./types.ts" */
 import { mayOperate } from "./browse.js";
-import { read } from "./state.js";
+import { clusterNow, read } from "./state.js";
 import {
   badge,
   card,
@@ -13,9 +13,10 @@ import {
   heading,
   loaded,
   nodeLink,
+  nodeSelector,
   pairs,
   search,
-  searchByNode,
+  searchWords,
   switches,
   table,
   time,
@@ -24,6 +25,8 @@ import {
 const refreshMs = 2000;
 const nodeRefreshMs = 700;
 const maxLines = 500;
+/** The longest search that a node accepts. A longer pasted line is found by its start. */
+const maxSearchLength = 255;
 const levelTones = { debug: "idle", info: "info", warn: "degraded", error: "unhealthy" };
 
 /** @param {LogLine} line */
@@ -42,8 +45,9 @@ function messageCell({ message, fields }) {
  * @param {{ node?: string, level?: string | undefined, request?: string | undefined }} filter
  */
 export function logTable(filter) {
-  const { node, words } = filter.node ? { ...filter, words: [chosen("q")] } : searchByNode();
-  const query = { ...filter, node, search: words.join(" ").trim() || undefined, tail: maxLines };
+  const node = filter.node ?? (chosen("node") || undefined);
+  const search = searchWords().join(" ").slice(0, maxSearchLength) || undefined;
+  const query = { ...filter, node, search, tail: maxLines };
   const answer = read(
     "GET /api/v1/cluster/logs",
     { query },
@@ -85,7 +89,8 @@ export function logs() {
       "Logs",
       "The latest lines of all nodes.",
       switches("level", { "": "all", warn: "warnings and errors", error: "errors" }),
-      search("Filter by node or text"),
+      nodeSelector(clusterNow().nodes.filter(({ type }) => type !== "hyphae")),
+      search("Filter by text"),
       requestInput(),
     ),
     card("Log (newest first)", matchingLines()),

@@ -17,6 +17,7 @@ import {
   ms,
   nodeLink,
   nodeLinks,
+  nodeSelector,
   ofNodes,
   standing,
   table,
@@ -100,10 +101,6 @@ function dots(nodes) {
     nodes.toSorted(worstFirst).reverse().map((it) => dot(it, angles.get(it.id), nodes.length)),
   );
 }
-
-/** @param {readonly ClusterNode[]} nodes */
-const options = (nodes) =>
-  h("optgroup", { label: "Show links of" }, nodes.map(({ id }) => h("option", id)));
 
 /**
  * @param {readonly ClusterNode[]} nodes
@@ -222,16 +219,7 @@ export function map() {
   const cuts = Object.entries(reach).flatMap(([from, { misses }]) =>
     misses.map((to) => /** @type {Chord} */ ({ from, to, health: "unhealthy" }))
   ).filter(isShown);
-  const picker = h(
-    "select",
-    {
-      "aria-label": "Show links of",
-      value: focus,
-      onChange: ({ currentTarget }) => choose("node", currentTarget.value),
-    },
-    h("option", { value: "" }, "All nodes"),
-    ofNodes(present, options),
-  );
+  const picker = nodeSelector(present, "Show links of");
   return [
     heading("Map", "Datacenters, racks, and the links between nodes.", picker),
     h(

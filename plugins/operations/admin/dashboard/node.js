@@ -185,7 +185,7 @@ export function node(id) {
     heading(
       [id, badge(toneOf(node), standing(node))],
       [type, where(node), address, version, releaseOf(node)].filter(Boolean).join(" · "),
-      h("a", { href: `#/timeline?q=${id}` }, "Events"),
+      h("a", { href: `#/timeline?node=${id}` }, "Events"),
       actionButtons(node),
     ),
     failing.length > 0 && h(`section.verdict.${health}`, h("h2", "Failing checks"), checks),

@@ -126,11 +126,13 @@ export function overview() {
   const present = nodes.filter((it) => it.state !== "left");
   const byState = Map.groupBy(nodes, (it) => it.state);
   const states = [...byState].map(([name, all]) => [name, `${name} ${all.length}`]).sort();
-  const shown = found(
+  const matching = found(
     chosen("state") ? nodes.filter((it) => it.state === chosen("state")) : present,
     (it) => `${it.id} ${it.type} ${where(it)} ${it.health} ${releaseOf(it)}`,
-    (it) => it.id,
   );
+  // A whole id finds that node alone, since it may be a part of many others.
+  const named = matching.find(({ id }) => id === chosen("q").trim());
+  const shown = named ? [named] : matching;
   const isLarge = shown.length > maxTiles;
   const tiles = (isLarge ? shown.toSorted(worstFirst).slice(0, maxTiles) : shown).map(tile);
   return [

@@ -2,7 +2,17 @@
 // @ts-check
 /** @import { Child, ClusterNode, ViewTypes } from "./types.ts" */
 import { clusterNow, read } from "./state.js";
-import { badge, card, chosen, found, h, heading, search, switches, table } from "./ui.js";
+import {
+  badge,
+  card,
+  chosen,
+  h,
+  heading,
+  nodeSelector,
+  ofSelectedNode,
+  switches,
+  table,
+} from "./ui.js";
 
 /** @typedef {ViewTypes["plugins"]["plugins"][number]} RunningPlugin */
 
@@ -109,7 +119,8 @@ function profileTable(nodes) {
 
 export function plugins() {
   const present = clusterNow().nodes.filter(({ state }) => state !== "left");
-  const answering = found(present.filter(({ own }) => own), (it) => `${it.id} ${it.type}`);
+  const reporting = present.filter(({ own }) => own);
+  const answering = ofSelectedNode(reporting, (it) => it.id);
   const byType = [...Map.groupBy(answering, ({ type }) => type).values()];
   const shown = answering.length <= maxNodes
     ? answering
@@ -122,7 +133,7 @@ export function plugins() {
     heading(
       "Plugins",
       "What the kernel of each node runs and why, and what the links have negotiated.",
-      search("Find a node"),
+      nodeSelector(reporting),
     ),
     errors,
     card("Negotiated profiles", profileTable(shown)),
@@ -131,7 +142,7 @@ export function plugins() {
       pluginTable(shown),
       switches("show", { "": "all", declared: "declared" }),
     ),
-    shown.length < present.length && h(
+    chosen("node") === "" && shown.length < present.length && h(
       "p.quiet",
       `Showing ${shown.length} of ${present.length} nodes. Client nodes, unresponsive nodes and ` +
         "nodes without the views plugin report no plugins.",

@@ -12,7 +12,7 @@ import {
 } from "./browse.js";
 import { bulkButton, bulkDialog, operationButton } from "./bulk.js";
 import { read, send } from "./state.js";
-import { displayName, jsonBlock, pager } from "./stores.js";
+import { displayName, emptyPageText, jsonBlock, pager } from "./stores.js";
 import {
   badge,
   card,
@@ -66,7 +66,7 @@ function pauseButton({ name, paused, heldUntil }) {
     label: isHeld ? "Resume" : "Pause",
     request: () => send(`POST /api/v1/queues/:queue/${verb}`, { params: { queue: name } }),
     done: `${isHeld ? "Resumed" : "Paused"} the queue ${name}.`,
-  });
+  }, "pause or resume");
 }
 
 /** @param {JobInfo["failures"][number]} failure */
@@ -172,14 +172,14 @@ function jobList(queue, state, version) {
   const listing = JSON.stringify([root, queue, state]);
   const input = { params: { queue }, query: { state, limit: 50, after: chosen("after") } };
   const page = read("GET /api/v1/queues/:queue/jobs", input, auditedRefreshMs, version);
-  const jobs = loaded(page, ({ jobs }) =>
+  const jobs = loaded(page, ({ jobs, next }) =>
     table(jobs, {
       Id: idButton,
       Key: ({ key }) => key && h("span.mono.wrap", displayName(key)),
       [state === "delayed" ? "Due" : "Since"]: (it) => `${it.at}`,
       "#Attempts": (it) => it.attempts,
       Node: ({ node }) => node && nodeLink(node),
-    }, "No jobs were found."));
+    }, emptyPageText("No jobs were found.", next)));
   const selection =
     /** @type {const} */ ({ root, name: queue, state, noun: "jobs", hasKeys: true });
   const verbs = Object.hasOwn(bulkActions, state) ? bulkActions[state] : [];

@@ -22,10 +22,6 @@ let current = new Map();
 let firstReports = new Map();
 /** @type {WeakSet<ClusterHistory>} */
 const merged = new WeakSet();
-/** How long a method stays marked after an error, in ms. */
-const markedMs = 60_000;
-/** When each method was last seen to fail on each node. @type {Map<string, number>} */
-const lastErrors = new Map();
 
 /** The step that contains a time. @param {number} at */
 export const stepOf = (at) => Math.floor(at / stepMs);
@@ -44,9 +40,6 @@ export function addLive({ at, nodes, links }) {
   const before = firstReports;
   firstReports = new Map();
   current = new Map();
-  for (const [method, failedAt] of lastErrors) {
-    if (at - failedAt > markedMs) lastErrors.delete(method);
-  }
   /** @type {(key: string, value: number) => unknown} */
   const add = (key, value) => current.set(key, (current.get(key) ?? 0) + value);
   for (const node of nodes) {
@@ -61,7 +54,6 @@ export function addLive({ at, nodes, links }) {
     for (const key of ["calls", "errors", `calls ${id}`]) add(key, 0);
     for (const { service, method, callRate, errorRate, p99Ms } of own.methods) {
       add(`method ${service}/${method}`, callRate);
-      if (errorRate > 0) lastErrors.set(`${id} ${service}/${method}`, at);
       if (isInternal(service)) continue;
       for (const key of ["calls", `calls ${id}`]) add(key, callRate);
       add("errors", errorRate);
@@ -122,8 +114,3 @@ export function valueAt(key, step) {
 /** The values of the 15 minutes up to a time, oldest first. @param {string} key @param {number} at */
 export const valuesOf = (key, at) =>
   Array.from({ length: steps }, (_, i) => valueAt(key, stepOf(at) - steps + 1 + i));
-
-/** @param {{ id: string, service: string, method: string }} figures Of a method on a node. */
-export function hasFailedLately({ id, service, method }) {
-  return lastErrors.has(`${id} ${service}/${method}`);
-}

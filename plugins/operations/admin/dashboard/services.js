@@ -4,8 +4,8 @@
 import { requestProps } from "./browse.js";
 import { call, uploads } from "./call.js";
 import { chart, loadHistory, spark, units } from "./chart.js";
-import { hasFailedLately, isInternal } from "./series.js";
-import { clusterNow, messageOf, state, view } from "./state.js";
+import { isInternal } from "./series.js";
+import { clusterNow, JsonText, state, view } from "./state.js";
 import {
   badge,
   card,
@@ -52,7 +52,9 @@ export const figureColumns = {
 
 /** The rate of a seldom called method is 0 most of the time. @param {readonly Figures[]} all */
 export function isFailing(all) {
-  return all.some((it) => hasFailedLately(it) || (it.calls > 0 && it.errors === it.calls));
+  return all.some((it) =>
+    it.hasFailedLately || it.errorRate > 0 || (it.calls > 0 && it.errors === it.calls)
+  );
 }
 
 /** @type {(all: readonly MethodView[], key: "p50Ms" | "p99Ms") => number | undefined} */
@@ -76,26 +78,36 @@ function methods({ name, methods }) {
   });
 }
 
+/** A number field also accepts `007` and `.5`, which JSON does not. @param {string} text */
+const numberAsJson = (text) =>
+  text.replace(/^(-?)0*(?=\d)/, "$1").replace(/^(-?)\./, (_, sign) => `${sign}0.`);
+
 /**
- * Returns `[controls, read]` for a schema. `read` builds the value from the form's data.
+ * Returns `[controls, read]` for a schema. `read` builds JSON text from the form's data, or returns
+ * undefined for a field that is left out.
  * @param {FormSchema} schema
  * @param {string} name
- * @param {boolean | undefined} required
- * @returns {[Child, (data: FormData) => unknown]}
+ * @param {boolean | undefined} isListed True if the schema around it lists it as required.
+ * @returns {[Child, (data: FormData) => string | undefined]}
  */
-function fieldOf(schema, name, required) {
+function fieldOf(schema, name, isListed) {
+  const required = isListed && schema.default === undefined;
   if (schema.type === "object" && schema.properties && required) {
     const inner = Object.entries(schema.properties).map(([key, it]) => {
       const [controls, read] = fieldOf(it, `${name}.${key}`, schema.required?.includes(key));
       return { key, controls, read };
     });
-    return [
-      inner.map((it) => it.controls),
-      (data) => Object.fromEntries(inner.map(({ key, read }) => [key, read(data)])),
-    ];
+    return [inner.map((it) => it.controls), (data) => {
+      const members = inner.flatMap(({ key, read }) => {
+        const json = read(data);
+        return json === undefined ? [] : `${JSON.stringify(key)}:${json}`;
+      });
+      return `{${members}}`;
+    }];
   }
   const options = schema.type === "boolean" ? [true, false] : schema.enum;
   const isText = schema.type === "string" && !options;
+  const isNumber = schema.type === "integer" || schema.type === "number";
   const label = name.replace("input.", "");
   const common = { name, placeholder: JSON.stringify(schema.default) };
   let kind = schema.type, control;
@@ -104,9 +116,9 @@ function fieldOf(schema, name, required) {
       "select",
       { name },
       !required && h("option"),
-      options.map((it) => h("option", { value: JSON.stringify(it) }, `${it}`)),
+      options.map((it) => h("option", { key: it, value: JSON.stringify(it) }, `${it}`)),
     );
-  } else if (kind === "integer" || kind === "number") {
+  } else if (isNumber) {
     control = h("input", {
       ...common,
       required,
@@ -118,15 +130,15 @@ function fieldOf(schema, name, required) {
   } else if (isText) control = h("input", common);
   else [kind, control] = ["JSON", h("textarea", common)];
   const hint = [kind, !required && "optional", schema.description].filter(Boolean).join(" · ");
-  return [h("label", h("span", label, " ", h("small.quiet", hint)), control), (data) => {
-    const text = `${data.get(name)}`;
-    if (text === "") return isText && required ? "" : undefined;
-    try {
-      return isText ? text : JSON.parse(text);
-    } catch (error) {
-      throw new Error(`${label}: ${messageOf(error)}`);
-    }
-  }];
+  return [
+    h("label", { key: name }, h("span", label, " ", h("small.quiet", hint)), control),
+    (data) => {
+      const text = `${data.get(name)}`;
+      if (text === "") return isText && required ? '""' : undefined;
+      if (isText) return JSON.stringify(text);
+      return new JsonText(isNumber ? numberAsJson(text) : text, label).text;
+    },
+  ];
 }
 
 /**
@@ -163,15 +175,21 @@ function form({ name, session }, method) {
 
 /** @param {ServiceListing} listing */
 function one({ service, nodes, older }) {
-  const method = service.methods.find(({ name }) => name === chosen("method")) ??
-    service.methods[0];
+  const wanted = chosen("method");
+  const method = service.methods.find(({ name }) => wanted === "" || name === wanted);
+  const top = [
+    heading(service.name, `Version ${service.version}, on ${plural(nodes.length, "node")}`),
+    card("Methods", methods(service)),
+  ];
+  if (method === undefined) {
+    return [top, h("p.note.degraded", `${service.name} has no method ${wanted}.`)];
+  }
   const figures = Map.groupBy(
     figuresOf(service.name).filter((it) => it.method === method.name),
     (it) => it.id,
   );
   return [
-    heading(service.name, `Version ${service.version}, on ${plural(nodes.length, "node")}`),
-    card("Methods", methods(service)),
+    top,
     chart(`Calls of ${method.name}`, `method ${service.name}/${method.name}`, units.rate),
     h(
       ".split",
@@ -183,7 +201,7 @@ function one({ service, nodes, older }) {
           ...figureColumns,
         }),
       ),
-      chosen("method") === ""
+      wanted === ""
         ? card(`Call ${method.name}`, form(service, method))
         : selectedCard(service.name, `Call ${method.name}`, form(service, method)),
     ),

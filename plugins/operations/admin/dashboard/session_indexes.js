@@ -3,8 +3,20 @@
 /** @import { ClusterLog, IndexView, Props } from "./types.ts" */
 import { brief, sessionCard } from "./session_keys.js";
 import { read, reload, state } from "./state.js";
-import { displayName, pager } from "./stores.js";
-import { badge, card, choose, chosen, count, empty, h, loaded, selectedCard, table } from "./ui.js";
+import { displayName, emptyPageText, pager } from "./stores.js";
+import {
+  badge,
+  card,
+  choose,
+  chosen,
+  count,
+  empty,
+  h,
+  loaded,
+  refreshNote,
+  selectedCard,
+  table,
+} from "./ui.js";
 
 const pageKeys = "50";
 const statusRefreshMs = 3000;
@@ -145,12 +157,13 @@ function results(type, index, typed) {
     params: { type, index: index.name },
     query: { where, order, limit: pageKeys, states: true, after },
   }, queryRefreshMs);
-  const rows = loaded(page, ({ sessions }) =>
+  const nothing = 'No session matches. Values of different types never do, such as 30 and "30".';
+  const rows = loaded(page, ({ sessions, next }) =>
     table(sessions, {
       Key: ({ key }) =>
         h("button.link.mono.wrap", { onClick: () => choose("found", key) }, displayName(key)),
       State: (it) => brief(it.state),
-    }, 'No session matches. Values of different types never do, such as 30 and "30".'));
+    }, emptyPageText(nothing, next, "cursor")));
   return { rows, pages: pager(listing, page.value?.next, "cursor") };
 }
 
@@ -175,19 +188,23 @@ function queryCards(type, index) {
 export function sessionIndexes({ name, shards }) {
   if (state.session?.scope !== "operate") return undefined;
   const title = `Indexes of ${name}`;
-  if (shards.some((it) => it.problem !== undefined)) {
-    return card(title, empty("Indexes are shown once all shards are available."));
-  }
-  const { value, error } = read(
+  const answer = read(
     "GET /api/v1/sessions/:type/indexes",
     { params: { type: name } },
     statusRefreshMs,
   );
-  if (error !== undefined) return card(title, h("p.note.unhealthy", error));
-  if (value === undefined || value.indexes.length === 0) return undefined;
+  const { value, error } = answer;
+  if (value === undefined) {
+    if (shards.some((it) => it.problem !== undefined)) {
+      return card(title, empty("Indexes are shown once all shards are available."));
+    }
+    return error !== undefined && card(title, h("p.note.unhealthy", error));
+  }
+  if (value.indexes.length === 0) return undefined;
   const selected = value.indexes.find((it) => idOf(it) === chosen("index"));
   return [
     card(title, [
+      refreshNote(answer),
       indexTable(value.indexes),
       value.indexes.map(notesOf),
       !selected && empty("Select an index to query it."),

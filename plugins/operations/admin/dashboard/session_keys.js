@@ -2,7 +2,7 @@
 // @ts-check
 import { changeButton } from "./browse.js";
 import { read, send, state } from "./state.js";
-import { displayName, jsonBlock, pager, prefixSearch } from "./stores.js";
+import { displayName, emptyPageText, jsonBlock, pager, prefixSearch } from "./stores.js";
 import {
   bytes,
   card,
@@ -109,7 +109,7 @@ export function sessionCard(type, key, selection = "key") {
     onChanged: () => choose(selection, ""),
   });
   return selectedCard(
-    `${type} ${key}`,
+    `${selection} ${type} ${key}`,
     "Session",
     [h("p.mono.wrap.key", displayName(key)), body, historyTable(type, key)],
     readAt(session),
@@ -130,7 +130,7 @@ export function sessionKeys(type) {
   }, refreshMs);
   const { value: size } = read("GET /api/v1/sessions/:type/size", { params: { type } }, refreshMs);
   const noun = size?.isInternal ? "internal row" : "session";
-  const keys = loaded(page, ({ sessions }) =>
+  const keys = loaded(page, ({ sessions, next }) =>
     table(sessions, {
       Key: ({ key }) =>
         h("button.link.mono.wrap", { onClick: () => choose("key", key) }, displayName(key)),
@@ -139,7 +139,7 @@ export function sessionKeys(type) {
       "Last change": (it) => it.changedAt,
       "#Timers": (it) => it.timers.length,
       "#Failing": (it) => it.timers.filter(({ failures, parked }) => parked || failures > 0).length,
-    }, "No sessions were found."));
+    }, emptyPageText("No sessions were found.", next)));
   return h(selected ? ".split.record" : ".stack", [
     selectedCard(
       "",

@@ -79,11 +79,13 @@ function details(log) {
 function content() {
   const merged = read("GET /api/v1/cluster/sessions", {}, refreshMs);
   return loaded(merged, ({ logs, silent }) => {
-    const selected = logs.find((it) => it.name === chosen("type")) ?? logs[0];
+    const type = chosen("type");
+    const selected = type === "" ? logs[0] : logs.find((it) => it.name === type);
     return [
       silent.map((it) => h("p.note.degraded", `No data from ${it.node}: ${it.reason}`)),
       card("Session types and logs", typeTable(logs)),
       selected && details(selected),
+      type !== "" && !selected && h("p.note.degraded", `No node hosts the type ${type}.`),
     ];
   });
 }

@@ -25,6 +25,10 @@ export const state = {
   isLive: true,
   asking: /** @type {PendingAction | undefined} */ (undefined),
   call: /** @type {FormCall | undefined} */ (undefined),
+  /** Why the session could not be read. It is shown while there is none. */
+  startError: /** @type {string | undefined} */ (undefined),
+  /** Why the sign-in URL was refused. */
+  refusal: /** @type {string | undefined} */ (undefined),
   /** A toast message. */
   notice: "",
 };
@@ -103,6 +107,29 @@ export function urlOf(name, input) {
   return pathOf(name.split(" ")[1], /** @type {AnyInput} */ (input));
 }
 
+/** JSON as the operator has typed it. Parsing and writing it again would round large integers. */
+export class JsonText {
+  /** @param {string} text @param {string} label Names the field in the error for invalid JSON. */
+  constructor(text, label) {
+    try {
+      JSON.parse(text);
+    } catch (error) {
+      throw new Error(`${label}: ${messageOf(error)}`);
+    }
+    /** On one line, since an upload has one value per line. */
+    this.text = text.replaceAll(/[\r\n]/g, " ");
+  }
+}
+
+/**
+ * True if a failure says nothing about the data or the outcome, only that no answer could be had.
+ * @param {number | undefined} status Undefined if there was no response.
+ */
+export const isTransient = (status) => status === undefined || status === 429 || status >= 502;
+
+/** The HTTP status of what `send` has thrown. @type {(error: unknown) => number | undefined} */
+const statusOf = (error) => Object(error).status;
+
 /**
  * Calls a route of the node. Rejects with the text of its problem document.
  * @template {JsonRoute} Name
@@ -115,13 +142,14 @@ export async function send(name, input, headers) {
   const response = await fetch(urlOf(name, input), {
     method: name.split(" ")[0],
     headers: { "content-type": "application/json", ...headers },
-    body: JSON.stringify(input.body),
+    body: input.body instanceof JsonText ? input.body.text : JSON.stringify(input.body),
     signal: AbortSignal.timeout(40_000),
   });
   if (response.status === 204) return /** @type {ResultOf<Name>} */ (undefined);
   const answer = JSON.parse(await response.text(), asNodeData);
-  if (!response.ok) throw new Error(`${answer.detail}. ${answer.remedy ?? ""}`.trim());
-  return answer;
+  if (response.ok) return answer;
+  const error = new Error(`${answer.detail}. ${answer.remedy ?? ""}`.trim());
+  throw Object.assign(error, { status: response.status });
 }
 
 /** @type {() => Promise<Session>} */
@@ -148,7 +176,7 @@ async function load(answer) {
   answer.latest = request;
   const loaded = await request.then(
     (value) => ({ value, at: Date.now() }),
-    (error) => ({ error: messageOf(error) }),
+    (error) => ({ ...isTransient(statusOf(error)) && answer.loaded, error: messageOf(error) }),
   );
   if (answer.latest !== request) return;
   answer.loaded = loaded;
@@ -157,7 +185,8 @@ async function load(answer) {
 }
 
 /**
- * Returns the latest `{ value, error }` of a request, and refreshes it after `everyMs`.
+ * Returns the latest `{ value, error }` of a request, and refreshes it after `everyMs`. It has both
+ * if a refresh has failed for a transient reason.
  * @template {Extract<JsonRoute, `GET ${string}`>} Name
  * @param {Name} name
  * @param {InputOf<Name>} input
@@ -277,6 +306,7 @@ async function lead() {
       source.onerror = ended;
     });
     source.close();
+    if (state.cluster === undefined) update({ isLive: false });
     await new Promise((resume) => setTimeout(resume, 1000));
     const session = await getSession().catch(() => {
       update({ isLive: false });
@@ -286,20 +316,53 @@ async function lead() {
   }
 }
 
+/**
+ * Repeats a request for as long as it fails for a transient reason, and shows that reason.
+ * @template T
+ * @param {() => Promise<T>} request
+ */
+async function untilAnswered(request) {
+  while (true) {
+    try {
+      return await request();
+    } catch (error) {
+      if (!isTransient(statusOf(error))) throw error;
+      update({ startError: `${messageOf(error)} (trying again)` });
+    }
+    await new Promise((resume) => setTimeout(resume, 1000));
+  }
+}
+
+/** Exchanges a code for a session, which replaces that of all tabs. @param {string} code */
+async function signIn(code) {
+  const earlier = await untilAnswered(getSession);
+  try {
+    await untilAnswered(() => send("POST /api/v1/session", {}, { "mycnet-code": code }));
+  } catch (error) {
+    update({ refusal: messageOf(error) });
+    return earlier;
+  }
+  tabs.postMessage("signed in");
+  const session = await untilAnswered(getSession);
+  if (earlier.name !== undefined) {
+    notify(`Signed in with the scope ${session.scope}. The earlier session has ended.`);
+  }
+  return session;
+}
+
 /** Signs in with the code in the URL, if any, and subscribes to the cluster state. */
 export async function start() {
   const [, code] = /^#code=([\w-]+)/.exec(location.hash) ?? [];
-  let refusal;
-  if (code !== undefined) {
-    history.replaceState(null, "", location.pathname);
-    await send("POST /api/v1/session", {}, { "mycnet-code": code })
-      .catch((error) => refusal = error.message);
+  if (code !== undefined) history.replaceState(null, "", location.pathname);
+  try {
+    update({ session: await (code === undefined ? untilAnswered(getSession) : signIn(code)) });
+  } catch (error) {
+    update({ startError: messageOf(error) });
   }
-  const session = await getSession();
-  update({ session: { ...session, refusal } });
-  if (session.name === undefined) return;
+  if (state.session?.name === undefined) return;
   tabs.addEventListener("message", ({ data }) => {
     if (data === "goodbye") location.reload();
+    else if (data === "signed in") untilAnswered(getSession).then((session) => update({ session }));
     else if (data !== "hello") take(data);
   });
   tabs.postMessage("hello");

@@ -7,6 +7,7 @@ import {
   choose,
   chosen,
   empty,
+  filterBy,
   h,
   heading,
   loaded,
@@ -104,6 +105,16 @@ export function pager(listing, next, cursor = "after") {
   );
 }
 
+/**
+ * Returns the text of an empty page. Only a list with no other page has nothing.
+ * @param {string} nothing
+ * @param {string | undefined} next
+ */
+export function emptyPageText(nothing, next, cursor = "after") {
+  if (next !== undefined) return "None on this page. Select Next to search further.";
+  return chosen(cursor) === "" ? nothing : "No more. Select First to see the earlier ones.";
+}
+
 /** @param {unknown} value @param {string} command Shows all of a value that is too long. */
 export function jsonBlock(value, command) {
   const text = JSON.stringify(value, null, 2) ?? "undefined";
@@ -120,10 +131,7 @@ export function prefixSearch() {
     "aria-label": "Key prefix",
     placeholder: "Key prefix",
     value: chosen("prefix"),
-    onInput({ currentTarget }) {
-      choose("after", "");
-      choose("prefix", currentTarget.value);
-    },
+    onInput: ({ currentTarget }) => filterBy("prefix", currentTarget.value),
   });
 }
 
@@ -151,13 +159,13 @@ function storePage(store) {
     query: { store, prefix, limit: pageKeys, after },
   }, refreshMs);
   const noKeys = prefix === "" ? "No keys." : "No keys start with this prefix.";
-  const keys = loaded(page, ({ records }) =>
+  const keys = loaded(page, ({ records, next }) =>
     table(records, {
       Key: ({ key }) =>
         h("button.link.mono.wrap", { onClick: () => choose("key", key) }, displayName(key)),
       "#Size": (it) => bytes(it.bytes),
       "#Revision": (it) => it.revision,
-    }, after === "" ? noKeys : "No more keys. Select First to see the earlier ones."));
+    }, emptyPageText(noKeys, next)));
   const list = card("Keys", keys, prefixSearch(), pager(listing, page.value?.next));
   return [
     heading(

@@ -7,7 +7,7 @@
 /** @import { Moment } from "./moments.js" */
 import { failoverAddress, failovers, movedText } from "./failovers.js";
 import { momentsOf } from "./moments.js";
-import { state } from "./state.js";
+import { clusterNow, state } from "./state.js";
 import {
   badge,
   card,
@@ -18,6 +18,8 @@ import {
   heading,
   nodeLink,
   nodeLinks,
+  nodeSelector,
+  ofSelectedNode,
   pairs,
   search,
   since,
@@ -86,9 +88,8 @@ const kinds = {
 export function timeline() {
   const at = Number(chosen("at"));
   const all = found(
-    moments().filter(kinds[chosen("kind")] ?? Boolean),
+    ofSelectedNode(moments(), (it) => it.node).filter(kinds[chosen("kind")] ?? Boolean),
     (it) => `${titleOf(it)} ${it.node} ${it.detail} ${it.record ? "failover" : ""}`,
-    (it) => it.node,
   );
   const index = all.findIndex((it) => it.at <= at);
   const rows = table(all.slice(Math.max(0, index - 5)), {
@@ -109,7 +110,8 @@ export function timeline() {
       "Timeline",
       "Events from all nodes. Each time comes from the clock of the reporting node.",
       switches("kind", { "": "all", ...labels, trouble: "problems" }),
-      search("Filter by node or text"),
+      nodeSelector(clusterNow().nodes),
+      search("Filter by text"),
     ),
     failovers(),
     at > 0 && index < 0 && h("p.note.degraded", "Events from that time are no longer retained."),

@@ -62,7 +62,7 @@ export interface Loaded<T> {
   value?: T | undefined;
   error?: string | undefined;
   /** When the value arrived. */
-  at?: number;
+  at?: number | undefined;
   /** The node does not have this view. */
   isAbsent?: boolean;
 }
@@ -71,8 +71,6 @@ export interface Loaded<T> {
 export interface Session {
   name?: string;
   scope?: AdminScope;
-  /** Why signing in failed. */
-  refusal?: string | undefined;
 }
 
 /** The call that was last made from a form. */

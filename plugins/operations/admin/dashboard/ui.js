@@ -29,7 +29,8 @@ export function h(selector, ...children) {
   const [first] = children;
   const hasProps = first?.constructor === Object && !isValidElement(first);
   const given = hasProps ? /** @type {Props} */ (children.shift()) : {};
-  const props = { class: classes.join(" ") || undefined, ...given };
+  // The key keeps a link that has the focus from being reused for another target.
+  const props = { key: given.href, class: classes.join(" ") || undefined, ...given };
   return createElement(tag || "div", /** @type {object} */ (props), children.map(asChild));
 }
 
@@ -71,6 +72,16 @@ export function choose(name, value) {
 /** @param {string} name */
 export const chosen = (name) => place().query.get(name) ?? "";
 
+/**
+ * Like `choose`, for what narrows a list. The list starts again at its first page.
+ * @param {string} name
+ * @param {string} value
+ */
+export function filterBy(name, value) {
+  choose("after", "");
+  choose(name, value);
+}
+
 /** @param {string} label */
 export function search(label) {
   return h("input", {
@@ -78,30 +89,53 @@ export function search(label) {
     "aria-label": label,
     placeholder: label,
     value: chosen("q"),
-    onInput: ({ currentTarget }) => choose("q", currentTarget.value),
+    onInput: ({ currentTarget }) => filterBy("q", currentTarget.value),
   });
 }
 
-/** Splits the search into the first word that is a node's id, and the other words. */
-export function searchByNode() {
-  const words = chosen("q").split(" ").filter(Boolean);
-  const node = words.find((word) => clusterNow().nodes.some((it) => it.id === word));
-  return { node, words: words.filter((it) => it !== node) };
+/** @param {readonly ClusterNode[]} nodes */
+const nodeOptions = (nodes) =>
+  h("optgroup", { label: "Nodes" }, nodes.map(({ id }) => h("option", { key: id }, id)));
+
+/** Selects one of some nodes, as `node` in the URL. @param {readonly ClusterNode[]} nodes */
+export function nodeSelector(nodes, label = "Node") {
+  const value = chosen("node");
+  return h(
+    "select",
+    {
+      "aria-label": label,
+      value,
+      onChange: ({ currentTarget }) => filterBy("node", currentTarget.value),
+    },
+    h("option", { value: "" }, "All nodes"),
+    value !== "" && !nodes.some(({ id }) => id === value) && h("option", { key: value }, value),
+    ofNodes(nodes, nodeOptions),
+  );
 }
+
+/**
+ * Returns the items of the selected node, or all if none is selected.
+ * @template T
+ * @param {readonly T[]} items
+ * @param {(item: T) => string} nodeOf
+ */
+export function ofSelectedNode(items, nodeOf) {
+  const id = chosen("node");
+  return items.filter((it) => id === "" || nodeOf(it) === id);
+}
+
+/** The words of the search. Pasted text may have tabs between them. */
+export const searchWords = () => chosen("q").split(/\s+/).filter(Boolean);
 
 /**
  * Returns the items whose text contains all search words.
  * @template T
  * @param {readonly T[]} items
  * @param {(item: T) => string} textOf
- * @param {(item: T) => string} [nodeOf] With this, a node's id finds only the items of that node.
  */
-export function found(items, textOf, nodeOf) {
-  const { node, words } = nodeOf ? searchByNode() : { words: chosen("q").split(" ") };
-  return items.filter((it) =>
-    (node === undefined || nodeOf?.(it) === node) &&
-    words.every((word) => textOf(it).toLowerCase().includes(word.toLowerCase()))
-  );
+export function found(items, textOf) {
+  const words = searchWords().map((it) => it.toLowerCase());
+  return items.filter((it) => words.every((word) => textOf(it).toLowerCase().includes(word)));
 }
 
 /**
@@ -116,7 +150,11 @@ export function switches(name, options) {
     Object.entries(options).map(([value, label]) =>
       h(
         "button",
-        { "aria-pressed": chosen(name) === value, onClick: () => choose(name, value) },
+        {
+          key: value,
+          "aria-pressed": chosen(name) === value,
+          onClick: () => filterBy(name, value),
+        },
         label,
       )
     ),
@@ -233,20 +271,34 @@ const cardHeader = (title, tools) => h("header", h("h2", title), h(".tools", too
  * @param {(value: T) => Child} draw
  */
 export function loaded(
-  { value, error, isAbsent },
+  { value, error, at, isAbsent },
   draw,
   absent = "This node does not run the required plugin.",
 ) {
+  // The value keeps its place when the note appears, and so its forms keep what was typed.
+  if (value !== undefined) return [refreshNote({ error, at }), draw(value)];
   if (error !== undefined) return h("p.note.unhealthy", error);
-  return value === undefined
-    ? h("p.empty", { "aria-busy": !isAbsent }, isAbsent ? absent : "Loading…")
-    : draw(value);
+  return h("p.empty", { "aria-busy": !isAbsent }, isAbsent ? absent : "Loading…");
+}
+
+/** Says that a value is old, if its last refresh has failed. @param {Loaded<unknown>} loaded */
+export function refreshNote({ error, at }) {
+  return error !== undefined &&
+    h("p.note.unhealthy", `Could not refresh this: ${error} `, readAt({ at }));
 }
 
 const pageRows = 100;
 
+/** @param {unknown} child @returns {string} */
+function textIn(child) {
+  if (Array.isArray(child)) return child.map(textIn).join("");
+  if (isValidElement(child)) return textIn(child.props.children);
+  return typeof child === "string" ? child : JSON.stringify(child) ?? "";
+}
+
 /**
- * `columns` are functions of a row, by title; those whose title begins with # hold numbers.
+ * `columns` are functions of a row, by title; those whose title begins with # hold numbers. The
+ * first one names the row, which keeps its elements, and so the focus, when other rows come or go.
  * @template Row
  * @param {readonly Row[]} rows
  * @param {Record<string, (row: Row) => Child>} columns
@@ -260,14 +312,17 @@ export function table(rows, columns, nothing = "None.") {
     cell,
   }));
   const head = h("tr", all.map(({ title, kind }) => h(`th${kind}`, title)));
-  const body = rows.slice(0, most).map((row) =>
-    h(
-      "tr",
-      all.map(({ title, kind, cell }) =>
-        h(`td${kind}`, { "data-title": title }, cell(row) ?? none)
-      ),
-    )
-  );
+  /** How many rows have had each name. @type {Map<string, number>} */
+  const named = new Map();
+  const body = rows.slice(0, most).map((row) => {
+    const cells = all.map(({ title, kind, cell }) =>
+      h(`td${kind}`, { "data-title": title }, cell(row) ?? none)
+    );
+    const name = textIn(cells[0]);
+    const earlier = named.get(name) ?? 0;
+    named.set(name, earlier + 1);
+    return h("tr", { key: `${earlier} ${name}` }, cells);
+  });
   const onClick = () => choose("rows", `${most + pageRows}`);
   return [
     h(".scroll", { tabIndex: 0 }, h("table", h("thead", head), h("tbody", body))),

@@ -14,8 +14,9 @@ import {
   requestProps,
 } from "./browse.js";
 import { bulkButton, bulkDialog } from "./bulk.js";
-import { read, send } from "./state.js";
-import { displayName, jsonBlock, pager } from "./stores.js";
+import { idempotencyOf } from "./intent.js";
+import { JsonText, read, send } from "./state.js";
+import { displayName, emptyPageText, jsonBlock, pager } from "./stores.js";
 import {
   badge,
   card,
@@ -156,18 +157,22 @@ function signalForm(workflow, id) {
   /** @param {SubmitEvent & { currentTarget: HTMLFormElement }} event */
   const onSubmit = (event) => {
     event.preventDefault();
-    const { signal, value } = Object.fromEntries(new FormData(event.currentTarget));
-    const request = () =>
-      send("POST /api/v1/workflows/:workflow/signal", {
-        params: { workflow },
-        query: { id, name: `${signal}` },
-        body: value === "" ? undefined : JSON.parse(`${value}`),
-      });
+    const form = event.currentTarget;
+    const { signal, value } = Object.fromEntries(new FormData(form));
+    const request = async () => {
+      const body = value === "" ? undefined : new JsonText(`${value}`, "Value");
+      const input = { params: { workflow }, query: { id, name: `${signal}` }, body };
+      const { headers, settle } = idempotencyOf(input);
+      await send("POST /api/v1/workflows/:workflow/signal", input, headers);
+      settle();
+      form.reset();
+      return undefined;
+    };
     perform({ root, subject, label: "Send", request, done: "Sent the signal." });
   };
   return h(
     "form",
-    { onSubmit },
+    { key: subject, onSubmit },
     h("label", "Signal name", h("input", { name: "signal", required: true })),
     h("label", "Value (JSON)", h("input", { name: "value" })),
     h(".tools", h("button.primary", requestProps(isPending(subject)), "Send")),
@@ -246,14 +251,14 @@ function selection(status) {
   const listing = JSON.stringify([root, workflow, state]);
   const input = { params: { workflow }, query: { state, limit: 50, after } };
   const page = read("GET /api/v1/workflows/:workflow/runs", input, auditedRefreshMs, version);
-  const runs = loaded(page, ({ runs }) =>
+  const runs = loaded(page, ({ runs, next }) =>
     table(runs, {
       Id: idButton,
       "#Version": (it) => it.version,
       Since: (it) => `${it.changedAt}`,
       Wakes: ({ wakesAt }) => wakesAt && `${wakesAt}`,
       Reason: ({ reason }) => reason && h("span.wrap", reason),
-    }, "No runs were found."));
+    }, emptyPageText("No runs were found.", next)));
   const selected =
     /** @type {const} */ ({ root, name: workflow, state, noun: "runs", hasKeys: false });
   const verbs = Object.hasOwn(bulkActions, state) ? bulkActions[state] : [];
