@@ -71,8 +71,23 @@ async function addPlatform(out: string, entries: readonly string[]): Promise<voi
       needPlatform.includes(name) ? `import "#platform";\n${text}` : text,
     );
   }
+  await checkPortable(out, "service.js");
   await write(join(out, "platform.js"), denoPlatform);
   await write(join(out, "node/platform.js"), await bundle("packaging/node_js/mod.ts"));
+}
+
+/** @throws if a file loads `#platform`, which browsers and older versions of Node.js cannot. */
+async function checkPortable(out: string, entry: string): Promise<void> {
+  const files = new Set([entry]);
+  for (const name of files) {
+    const text = await Deno.readTextFile(join(out, name));
+    if (text.includes('"#platform"')) {
+      throw new Error(`${entry} loads ${name}, which uses Deno's API`);
+    }
+    for (const [, chunk] of text.matchAll(/(?:from|import) "\.\/(chunk-\w+\.js)"/g)) {
+      files.add(chunk);
+    }
+  }
 }
 
 /** Writes the launcher as CommonJS, which Node starts a third faster than an ES module. */

@@ -9,7 +9,6 @@ import { Deno as subset } from "./node_js/mod.ts";
 /** The source of `#platform` on Deno. Tests and tracers replace `fetch`, so it is read at each call. */
 export const denoPlatform =
   `export const { Deno, PromiseRejectionEvent, Request, Worker } = globalThis;
-export const globalEvents = globalThis;
 export const fetch = (input, init) => globalThis.fetch(input, init);
 `;
 
@@ -20,7 +19,6 @@ const uses: Readonly<Record<string, RegExp>> = {
   Request: /\bnew Request\(/,
   Worker: /\bnew Worker\(/,
   fetch: /\bawait fetch\(/,
-  globalEvents: /\bglobalEvents\./,
 };
 
 /** The members of `Deno` that Node.js never reaches. The code that uses one tests `isDeno` first. */
@@ -37,6 +35,12 @@ const denoOnly: Readonly<Record<string, readonly string[]>> = {
   ],
 };
 
+/**
+ * The target of the global events, which node_js/global_events.ts sets. It is no import, because
+ * the definitions of service.js share a chunk with such code, and must load without the platform.
+ */
+const eventTarget = '(globalThis[Symbol.for("mycnet.globalEvents")] ?? globalThis)';
+
 /** The code that may run on Node.js. The bundler starts each module with its path in a comment. */
 const runtimeModule = /^\/\/ (?:(?:core|plugins|protocols)\/\S+|\w+)\.ts\n/;
 
@@ -44,7 +48,7 @@ const runtimeModule = /^\/\/ (?:(?:core|plugins|protocols)\/\S+|\w+)\.ts\n/;
 export function withPlatformImport(bundled: string): string {
   const globalEvent = /\bglobalThis\.(?=(?:add|remove)EventListener\b|dispatchEvent\b)/g;
   const modules = bundled.split(/^(?=\/\/ \S+$)/m)
-    .map((it) => runtimeModule.test(it) ? it.replace(globalEvent, "globalEvents.") : it);
+    .map((it) => runtimeModule.test(it) ? it.replace(globalEvent, `${eventTarget}.`) : it);
   const own = modules.filter((it) => runtimeModule.test(it));
   own.forEach(checkMembers);
   const text = modules.join("");

@@ -6,8 +6,8 @@ const importOf = (bundled: string) =>
 
 Deno.test("a bundle imports the globals that the runtime's modules use", () => {
   const code = 'Deno.stat(path);\nglobalThis.addEventListener("error", heard);\n';
-  assert.equal(importOf(`// core/a.ts\n${code}`), "Deno, globalEvents");
-  assert.match(withPlatformImport(`// core/a.ts\n${code}`), /^globalEvents\.addEventListener/m);
+  assert.equal(importOf(`// core/a.ts\n${code}`), "Deno");
+  assert.match(withPlatformImport(`// core/a.ts\n${code}`), /globalEvents.*\.addEventListener/);
   assert.equal(importOf(`// cli/a.ts\n${code}`), undefined);
   assert.equal(importOf(`// ../npm/library/mod.js\n${code}`), undefined);
 });

@@ -29,7 +29,7 @@ const errorListeners: Listener[] = [];
 let unguardedNextTick = process.nextTick;
 
 /** Takes the place of `globalThis` as the target of these events. */
-export const globalEvents = {
+const globalEvents = {
   addEventListener(type: string, listener: Listener): void {
     if (!isForwarding) forwardProcessEvents();
     target.addEventListener(type, listener);
@@ -46,6 +46,9 @@ export const globalEvents = {
   },
   dispatchEvent: (event: Event): boolean => target.dispatchEvent(event),
 };
+
+// The bundles look for it here (../platform_imports.ts). Of two copies of the runtime, the first sets it.
+Reflect.defineProperty(globalThis, Symbol.for("mycnet.globalEvents"), { value: globalEvents });
 
 /**
  * Dispatches each event of the process before its own listeners get it, and keeps a cancelled one

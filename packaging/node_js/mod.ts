@@ -13,7 +13,7 @@ import { createHttpClient } from "./http_client.ts";
 import { serve } from "./http_server.ts";
 import { connect, listen } from "./sockets.ts";
 
-export { globalEvents, PromiseRejectionEvent } from "./global_events.ts";
+export { PromiseRejectionEvent } from "./global_events.ts";
 export { fetch, Request } from "./http_client.ts";
 export { Worker } from "./worker.ts";
 

@@ -46,6 +46,7 @@ class Server implements AsyncDisposable {
   /** @param held the id of the work whose handlers wait until the worker stops. */
   async start(held = ""): Promise<void> {
     if (this.child) this.#read();
+    await this.child?.[Symbol.asyncDispose]();
     this.child = this.shell.start([nodeJs, `${programs}/worker.ts`, held], this.project);
     this.#linesRead = 0;
     await this.child.event("started");
@@ -172,6 +173,11 @@ Deno.test("a worker on Node.js joins full nodes on Deno", { ignore: lacksNodeJs 
   await using b = await start("b");
   await Promise.all([a, b].map((it) => it.host(accounts).whenReady()));
   const runTests = (name: string) => shell.run([nodeJs, `${programs}/${name}`], project);
+
+  await t.step("the Node.js on the PATH, which may be older, still loads definitions", async () => {
+    const program = 'import "@mycnet/runtime/service"; import "@mycnet/runtime";';
+    await shell.run(["node", "--input-type=module", "--eval", program], project);
+  });
 
   await t.step("tls passes its conformance suite", async () => {
     assert.match(await runTests("tls_suite.ts"), /pass [1-9]\d+/);
