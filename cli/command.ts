@@ -7,6 +7,7 @@ import { didYouMean, MycnetError } from "../core/mod.ts";
 import type { Output } from "./output.ts";
 import type { CliIo } from "./io.ts";
 import type { CliRuntime } from "./runtime.ts";
+import { checkUsage } from "./usage.ts";
 
 export { exitCodes } from "./output.ts";
 
@@ -50,12 +51,12 @@ export interface CommandContext<O extends OptionSpecs = OptionSpecs> {
 export interface Command {
   /** One line for the list of commands. */
   readonly summary: string;
-  /** Lines of usage without the program's name, e.g. `"call <service>/<method> [input]"`. */
+  /** The forms of the command line, e.g. `"store get <store> <key>"`. See usage.ts. */
   readonly usage: readonly string[];
+  /** Command lines for help, without the program's name. */
+  readonly examples?: readonly string[];
   /** Paragraphs for the command's own help. */
   readonly details?: string;
-  /** The maximum number of positional arguments. Default 0. */
-  readonly maxPositionals?: number;
   readonly options: OptionSpecs;
   /** Whether the command handles process signals itself. Default false. */
   readonly handlesSignals?: boolean;
@@ -155,10 +156,8 @@ export function parseLine(name: string, command: Command, args: readonly string[
     else if (values[token.name] !== undefined) throw usage(`--${token.name} was given twice`);
     else values[token.name] = token.value;
   }
-  const most = command.maxPositionals ?? 0;
-  if (positionals.length > most && values.help !== true) {
-    throw usage(`${name} does not take ${JSON.stringify(positionals[most])}`);
-  }
+  const given = tokens.flatMap((it) => it.kind === "option" ? [it.name] : []);
+  if (values.help !== true) checkUsage(name, command, positionals, given);
   return {
     options: values as OptionValues<OptionSpecs>,
     positionals,

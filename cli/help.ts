@@ -22,6 +22,16 @@ function section(out: Output, title: string, lines: readonly string[]): readonly
   return ["", out.style("bold", `${title}:`), ...lines];
 }
 
+/** Breaks a command line that is too long for a terminal before an optional part. */
+function commandLines(line: string): string[] {
+  const lines = ["  mycnet"];
+  for (const part of line.split(/ (?=\[)/)) {
+    if (lines.at(-1)!.length + part.length >= 100 && part.startsWith("[")) lines.push("     ");
+    lines[lines.length - 1] += ` ${part}`;
+  }
+  return lines;
+}
+
 function exitSection(out: Output): readonly string[] {
   return section(out, "Exit codes", columns(exitMeanings.map(([code, text]) => [`${code}`, text])));
 }
@@ -96,7 +106,8 @@ export function commandHelp(name: string, command: Command, out: Output): string
   });
   return [
     command.summary,
-    ...section(out, "Usage", command.usage.map((it) => `  mycnet ${it}`.trimEnd())),
+    ...section(out, "Usage", command.usage.flatMap(commandLines)),
+    ...(command.examples ? section(out, "Examples", command.examples.flatMap(commandLines)) : []),
     ...(command.details === undefined ? [] : ["", command.details.trim()]),
     ...alternativesSection(out, name),
     ...section(out, "Options", columns(rows)),

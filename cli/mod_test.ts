@@ -43,14 +43,14 @@ Deno.test("a line that makes no sense is refused with what was meant", async () 
     [["--versoin"], /unknown option "--versoin", did you mean "--version"\?/],
     [["status", "--jsn"], /unknown option --jsn, did you mean "--json"\?/],
     [["status", "-z"], /unknown option -z/],
-    [["backup", "list"], /backup list needs a folder/],
+    [["backup", "list"], /backup list: expected <folder>/],
     [["backup", "check"], /unknown subcommand "check"/],
     [["status", "extra"], /status does not take "extra"/],
     [["status", "--admin"], /--admin needs a value: --admin <URL>/],
     [["status", "--json=yes"], /--json takes no value/],
     [["status", "--node", "a", "-n", "b"], /--node was given twice/],
     [["help", "nonsense"], /unknown command "nonsense"/],
-    [["call"], /mycnet call <service>\/<method>/],
+    [["call"], /call: expected <service>\/<method>/],
     [["call", "x/y", "{"], /the input is not JSON/],
     [["call", "x/y", "Ada"], /'"text"'/],
     [["call", "x/y", "a:={"], /input "a:=\{" is not JSON/],
@@ -61,8 +61,12 @@ Deno.test("a line that makes no sense is refused with what was meant", async () 
     [["node", "--log-level", "wran"], /did you mean "warn"\?/],
     [["init", "--nodes", "a:sclerotium"], /did you mean "sclerotia"\?/],
     [["sessions", "reshard", "t", "--shard", "8"], /did you mean "--shards"\?/],
-    [["sessions", "reshard", "--cancel"], /`mycnet sessions reshard <type> --cancel`/],
-    [["sessions", "t", "--cancel"], /only to `reshard <type>`/],
+    [["sessions", "reshard", "--cancel"], /applies only to sessions reshard <type>/],
+    [["sessions", "t", "--cancel"], /applies only to sessions reshard <type>/],
+    [["queues", "lst", "mails"], /unknown subcommand "lst", did you mean "list"\?/],
+    [["store"], /expected one of list, get, set, delete, watch/],
+    [["store", "get", "flags"], /store get: expected <store> <key>/],
+    [["cp", "file"], /cp: expected <file> <node>:<path>/],
     [["init", "--nodes", "0"], /--nodes 0: expected 1 to 100/],
     [["init", "--nodes", "a", "--id", "b"], /--id cannot be combined with --nodes/],
   ];
@@ -74,6 +78,15 @@ Deno.test("a line that makes no sense is refused with what was meant", async () 
     assert.match(err, /mycnet help/);
   }
   assert.match((await cli(["status", "extra"])).err, /\n {2}See `mycnet help status`/);
+});
+
+Deno.test("usage lines name only options that exist", async () => {
+  for (const [name, load] of Object.entries(builtInCommands)) {
+    const { usage, options } = await load();
+    for (const [, option] of usage.join(" ").matchAll(/--([a-z-]+)/g)) {
+      assert.ok(option in options, `${name} --${option}`);
+    }
+  }
 });
 
 Deno.test("an endpoint is named by its URL, or as the node was told it", async () => {
@@ -118,7 +131,6 @@ Deno.test("a command of one's own gets its options typed and takes part in help"
   const own = defineCommand({
     summary: "Greets.",
     usage: ["test <name>"],
-    maxPositionals: 1,
     options: {
       loud: { type: "boolean", description: "Shout." },
       by: { type: "string", description: "Who greets." },

@@ -1,12 +1,11 @@
 /** The common parts of `mycnet queues` and `mycnet workflows`. */
-import { didYouMean, MycnetError } from "../../core/mod.ts";
 import {
   AdminClient,
   adminOptions,
   type CallArguments,
   explainMissingRoute,
 } from "../admin_client.ts";
-import { type CommandContext, exitCodes } from "../command.ts";
+import type { CommandContext } from "../command.ts";
 import { limitOf } from "./sessions/session_data.ts";
 import type { JsonRoute, ResultOf } from "../../plugins/catalog/admin_api.ts";
 
@@ -21,24 +20,10 @@ export const listOptions = {
 
 export type ListContext = CommandContext<typeof listOptions>;
 
-/** Subcommands by name. Each gets the arguments after the queue or workflow. */
-export type Verbs<Context> = Readonly<
-  Record<string, [usage: string, run: (context: Context, ...rest: string[]) => Promise<void>]>
->;
+/** A subcommand. It gets the arguments after the queue or workflow. */
+export type Subcommand<Context> = (context: Context, ...rest: string[]) => Promise<void>;
 
 const limitMs = 20_000;
-
-/** Refuses options that the subcommand would ignore. @param verbsOf those that take each option. */
-export function refuseOtherOptions(
-  { options, positionals: [verb] }: ListContext,
-  verbsOf: Readonly<Record<string, readonly string[]>>,
-): void {
-  for (const [name, value] of Object.entries<unknown>(options)) {
-    const verbs = verbsOf[name];
-    if (value === undefined || value === false || (verbs?.includes(verb) ?? true)) continue;
-    throw new MycnetError("usage", `--${name}: applies only to ${verbs.join(", ")}`);
-  }
-}
 
 /** Calls a route of queues or workflows. */
 export async function ask<Name extends JsonRoute>(
@@ -83,41 +68,4 @@ export function printChange(
   const changed = answer?.changed ?? true;
   if (out.json) out.value({ changed });
   else out.note(changed ? done : notDone);
-}
-
-/** A command of the form `<command> <verb> <name> …`. */
-export class Subcommands {
-  readonly #command: string;
-
-  constructor(command: string) {
-    this.#command = command;
-  }
-
-  usage(verbs: Verbs<never>): string[] {
-    const lines = Object.entries(verbs).map(([verb, [usage]]) => `${verb} ${usage}`);
-    return ["[options]", ...lines].map((it) => `${this.#command} ${it}`);
-  }
-
-  /** Checks the arguments, and runs their subcommand or else the overview. */
-  async run<Context extends ListContext>(
-    context: Context,
-    verbs: Verbs<Context>,
-    overview: (context: Context) => Promise<void>,
-  ): Promise<number> {
-    const [verb, ...rest] = context.positionals;
-    refuseOtherOptions(context, { limit: ["list"] });
-    if (verb === undefined) await overview(context);
-    else if (!Object.hasOwn(verbs, verb)) {
-      const unknown = JSON.stringify(verb) + didYouMean(verb, Object.keys(verbs));
-      throw new MycnetError("usage", `${this.#command}: unknown subcommand ${unknown}`);
-    } else {
-      const [usage, run] = verbs[verb];
-      const words = usage.split(" ").filter((it) => !it.startsWith("[--"));
-      if (rest.length > words.length || words[rest.length]?.startsWith("<")) {
-        throw new MycnetError("usage", `${this.#command} ${verb}: expected ${usage}`);
-      }
-      await run(context, ...rest.slice(1));
-    }
-    return exitCodes.ok;
-  }
 }

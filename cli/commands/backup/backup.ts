@@ -98,24 +98,20 @@ export const backup: Command = defineCommand({
     "A file may be s3://bucket/name.backup, and a folder s3://bucket/prefix. In a prefix, a new\n" +
     "backup is named by its cluster and time, and `verify` and `export` read the newest. The keys,\n" +
     "region and endpoint come from the `s3` settings of mycnet.backups, or the AWS_* variables.",
-  maxPositionals: 2,
   options: adminOptions,
   async run(context) {
     const [first, file] = context.positionals;
     const verb = verbs.get(first);
     if (verb !== undefined) {
-      if (!file) {
-        throw new MycnetError(
-          "usage",
-          `backup ${first} needs a ${first === "list" ? "folder" : "file"}`,
-        );
+      if (file === undefined) {
+        const missing = first === "list" ? "<folder>" : "<file>";
+        throw new MycnetError("usage", `backup ${first}: expected ${missing}`);
       }
       await verb(context, file);
       return exitCodes.ok;
     }
-    if (!first) throw new MycnetError("usage", "backup needs a file");
     // A guessed subcommand must not put all the data into a file that git does not ignore.
-    if (file !== undefined || /^[a-z]+$/i.test(first)) throw unknownVerb(first);
+    if (/^[a-z]*$/i.test(first)) throw unknownVerb(first);
     await take(context, first).catch((cause) => {
       if (!context.signal.aborted) throw cause;
       const remedy = "Nothing was saved. An earlier file of that name is unchanged.";

@@ -63,7 +63,6 @@ export const restore: Command = defineCommand({
     "checked before anything changes. Calls wait until the restore has ended; if it is interrupted,\n" +
     "run it again, or restore another file. The file may be s3://bucket/name.backup, or - for\n" +
     "standard input.",
-  maxPositionals: 1,
   options: {
     ...adminOptions,
     type: {

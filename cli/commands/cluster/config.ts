@@ -15,8 +15,6 @@ import { type Command, defineCommand, exitCodes } from "../../command.ts";
 import { type Output, printable } from "../../output.ts";
 import { missingPlugin } from "../../../plugins/operations/admin/missing_plugin.ts";
 
-const forms = ["get [key]", "set <key> <value>", "unset <key>", "diff [other-node]"];
-
 /** An override to set or to remove. */
 interface Change {
   readonly verb: "set" | "unset";
@@ -38,13 +36,10 @@ interface Admin {
 }
 
 async function parseRequest([verb, ...words]: readonly string[]): Promise<Request> {
-  if (verb === "get" && words.length <= 1) return { verb, key: words.at(0) };
-  if (verb === "diff" && words.length <= 1) return { verb, otherNode: words.at(0) };
-  if (verb === "unset" && words.length === 1) return { verb, key: words[0] };
-  if (verb === "set" && words.length === 2) {
-    return { verb, key: words[0], value: await parseValue(words[1]) };
-  }
-  throw new MycnetError("usage", `expected config ${forms.join(" | ")}`);
+  if (verb === "get") return { verb, key: words.at(0) };
+  if (verb === "diff") return { verb, otherNode: words.at(0) };
+  if (verb === "unset") return { verb, key: words[0] };
+  return { verb: "set", key: words[0], value: await parseValue(words[1]) };
 }
 
 function valueAt(config: unknown, key: string): unknown {
@@ -173,15 +168,17 @@ async function changeAllNodes(
 export const config: Command = defineCommand({
   summary: "Read, change or compare the configuration of running nodes.",
   usage: [
-    ...forms.map((it) => `config ${it} [options]`),
-    "config set plugins.services.balancer round_robin --all",
+    "config get [key] [options]",
+    "config set <key> <value> [options]",
+    "config unset <key> [options]",
+    "config diff [other-node] [options]",
   ],
+  examples: ["config set plugins.services.balancer round_robin --all"],
   details:
     "A key is a dotted path below `mycnet`. A value is JSON or a plain string. An override lasts until\n" +
     "`unset` or until the node's process exits; no file is written. `diff` compares the running\n" +
     "configuration with the file, or with another node. Secrets are neither shown nor compared.\n" +
     "`set`, `unset` and `diff` say whether a change is live or waits for a restart.",
-  maxPositionals: 3,
   options: {
     target: {
       type: "string",

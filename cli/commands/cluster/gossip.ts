@@ -2,7 +2,6 @@
  * The gossip commands: members (including Serf agents), round-trip times, events, queries and keys.
  */
 import {
-  didYouMean,
   type ErrorCode,
   errorCodes,
   type KeyringReply,
@@ -49,12 +48,12 @@ function row(member: Member & NodeRelease, detailed: boolean): readonly Cell[] {
 
 export const members: Command = defineCommand({
   summary: "List the cluster's gossip members.",
-  usage: ["members [id] [options]", "members --state dead"],
+  usage: ["members [id] [options]"],
+  examples: ["members --state dead"],
   details:
     "Serf agents are listed too. With an id, shows the details of that member. --detailed adds the\n" +
     "incarnation number, the time of the last state change, phi (the failure detector's suspicion\n" +
     "level) and the estimated round-trip time.",
-  maxPositionals: 1,
   options: {
     ...adminOptions,
     detailed: { type: "boolean", description: "Show more columns." },
@@ -96,11 +95,9 @@ export const rtt: Command = defineCommand({
   details:
     "The estimate comes from network coordinates (Vivaldi), so no packet is sent. Without b, it is\n" +
     "the time to the connected node.",
-  maxPositionals: 2,
   options: adminOptions,
   async run(context) {
     const { out, positionals: [a, b] } = context;
-    if (a === undefined) throw new MycnetError("usage", "name a member: mycnet rtt <a> [b]");
     const client = await AdminClient.open(context);
     const other = b ?? (await client.call("GET /api/v1/network/gossip")).node;
     const found = await client.call("GET /api/v1/network/gossip/rtt", {
@@ -118,7 +115,6 @@ export const event: Command = defineCommand({
   details:
     "Name and payload are limited to 512 bytes together. Events spread by gossip to every live\n" +
     "member, including Serf agents. They are not acknowledged.",
-  maxPositionals: 2,
   options: {
     ...adminOptions,
     "no-coalesce": {
@@ -128,7 +124,6 @@ export const event: Command = defineCommand({
   },
   async run(context) {
     const { out, options, positionals: [name, payload = ""] } = context;
-    if (name === undefined) throw new MycnetError("usage", "name the event: mycnet event <name>");
     const client = await AdminClient.open(context);
     const sent = await client.call("POST /api/v1/network/gossip/event", {
       body: {
@@ -170,7 +165,6 @@ function bodyOf(
   { options, positionals }: CommandContext<typeof specs>,
 ): BodyOf<"POST /api/v1/network/gossip/query"> {
   const [name, payload = ""] = positionals;
-  if (name === undefined) throw new MycnetError("usage", "name the query: mycnet query <name>");
   const { to, tag, ack, timeout } = options;
   return {
     name,
@@ -196,7 +190,6 @@ export const query: Command = defineCommand({
   summary: "Send a query to every member, and print the responses as they arrive.",
   usage: ["query <name> [payload] [options]"],
   details: "Exits with 1 if no member responded in time.",
-  maxPositionals: 2,
   options: specs,
   async run(context) {
     const { io, out, signal } = context;
@@ -234,7 +227,7 @@ export const query: Command = defineCommand({
   },
 });
 
-const operations = ["list", "install", "use", "remove"] as const;
+type KeyringOperation = "list" | "install" | "use" | "remove";
 
 function show(reply: KeyringReply, operation: string, out: Output): void {
   const failures = Object.entries(reply.failures);
@@ -262,29 +255,21 @@ function show(reply: KeyringReply, operation: string, out: Output): void {
 
 export const keyring: Command = defineCommand({
   summary: "List, install, use or remove gossip encryption keys.",
-  usage: ["keyring list", "keyring install <key>", "keyring use <key>", "keyring remove <key>"],
+  usage: [
+    "keyring",
+    "keyring list",
+    "keyring install <key>",
+    "keyring use <key>",
+    "keyring remove <key>",
+  ],
   details:
     "A key is 16, 24 or 32 bytes in base64 (`openssl rand -base64 32`). To rotate without downtime,\n" +
     "install the new key, use it, then remove the old one. Start each step only after all members\n" +
     "have confirmed the previous one. Exits with 1 unless every member succeeded.",
-  maxPositionals: 2,
   options: adminOptions,
   async run(context) {
     const { out, positionals: [word = "list", key] } = context;
-    const operation = operations.find((it) => it === word);
-    if (operation === undefined) {
-      const hint = didYouMean(word, operations);
-      throw new MycnetError(
-        "usage",
-        `keyring ${word}: expected ${operations.join(", ")}${hint}`,
-      );
-    }
-    if (operation === "list" && key !== undefined) {
-      throw new MycnetError("usage", "keyring list takes no key");
-    }
-    if (operation !== "list" && key === undefined) {
-      throw new MycnetError("usage", `keyring ${operation}: name the key, in base64`);
-    }
+    const operation = word as KeyringOperation;
     const client = await AdminClient.open(context);
     const reply = operation === "list"
       ? await client.call("GET /api/v1/network/gossip/keyring")
@@ -302,16 +287,12 @@ export const forceLeave: Command = defineCommand({
   details:
     "A member that is still alive rejoins automatically. With --prune, it is removed from all member\n" +
     "lists at once, instead of being shown as left for a while.",
-  maxPositionals: 1,
   options: {
     ...adminOptions,
     prune: { type: "boolean", description: "Remove it from all member lists at once." },
   },
   async run(context) {
     const { out, options, positionals: [id] } = context;
-    if (id === undefined) {
-      throw new MycnetError("usage", "name the member: mycnet force-leave <id>");
-    }
     const client = await AdminClient.open(context, { actsOnNode: true });
 
     const done = await client.call("POST /api/v1/network/gossip/force-leave", {

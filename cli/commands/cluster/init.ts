@@ -306,8 +306,8 @@ async function run(context: CommandContext<typeof specs>): Promise<number> {
 
 export const init: Command = defineCommand({
   summary: "Create a cluster on this machine, or add nodes to it.",
-  usage: [
-    "init [options]",
+  usage: ["init [options]"],
+  examples: [
     "init --id web-1 --type rhizomorph",
     "init --nodes a:sclerotia,b:rhizomorph",
     "init --id web-1 --force",

@@ -50,8 +50,8 @@ function show(all: readonly Invitation[], nowMs: number, out: Output): void {
 
 export const invite: Command = defineCommand({
   summary: "Create a join token for another machine.",
-  usage: [
-    "invite [options]",
+  usage: ["invite [options]"],
+  examples: [
     "invite --type rhizomorph --uses 100 --expires 30d --json",
     "invite --list",
     "invite --revoke <token>",

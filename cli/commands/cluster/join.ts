@@ -518,8 +518,8 @@ function asOption([path, value]: JoinOutcome["settings"][number]): readonly stri
 
 export const join: Command = defineCommand({
   summary: "Join this machine to a cluster with a join token.",
-  usage: [
-    "join <token> [module] [options]",
+  usage: ["join <token> [module] [options]", "join [module] [options]"],
+  examples: [
     "join [module] --service --json   # with the token in MYCNET_JOIN_TOKEN",
     "join [module] --service          # only the unit, for a node that exists",
   ],
@@ -532,7 +532,6 @@ export const join: Command = defineCommand({
     "behind NAT, are written to the `mycnet` key of deno.json. The admitting node tries to connect\n" +
     "back. If it cannot, a worker only dials out, and a full node gets a warning. If that node's\n" +
     "policy confines any node, it is written to deno.json too.",
-  maxPositionals: 2,
   options: specs,
   run,
 });

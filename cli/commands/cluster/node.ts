@@ -373,8 +373,8 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
 
 export const node: Command = defineCommand({
   summary: "Run a node.",
-  usage: [
-    "node [module] [options]",
+  usage: ["node [module] [options]"],
+  examples: [
     "node app.ts",
     "node --watch app.ts",
     "node app.ts --workers 8",
@@ -385,7 +385,6 @@ export const node: Command = defineCommand({
     "On SIGINT or SIGTERM the node drains and stops; a second signal exits immediately. The\n" +
     "configuration file is reloaded when it changes. An invalid file is reported and ignored.\n" +
     "Exit code 75 asks the supervisor for a restart (see `mycnet rolling-restart`).",
-  maxPositionals: 1,
   options,
   handlesSignals: true,
   run,

@@ -71,7 +71,6 @@ export const plugins: Command = defineCommand({
     "Asks the running node, or through it the node with that id. If no admin endpoint answers here,\n" +
     "it lists what the configuration file would run. A plugin is declared, a default, required on\n" +
     "every node, or needed by another.",
-  maxPositionals: 1,
   options,
   async run(context) {
     const { out, options, positionals: [id] } = context;

@@ -1,7 +1,6 @@
 /**
  * `mycnet spores`: shows a node's spores (signed replicated records) and explains their conflicts.
  */
-import { MycnetError } from "../../../core/mod.ts";
 import type { SporesView } from "../../../plugins/spores/routes.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
@@ -121,19 +120,9 @@ export const spores: Command = defineCommand({
     "A subject is a node id (with the values that it wrote), a latent store, or <store>/<key>.\n" +
     "Conflicts are resolved by tier (primary, seed, latent), then clock, sequence, trust and hash.\n\n" +
     "`exchange` synchronizes every tier now, and exits with 1 if anything failed or was refused.",
-  maxPositionals: 2,
   options: adminOptions,
   async run(context) {
     const { out, positionals: [operation, subject] } = context;
-    if (operation !== undefined && operation !== "explain" && operation !== "exchange") {
-      throw new MycnetError("usage", `spores ${operation}: expected explain or exchange`);
-    }
-    if ((operation === "explain") !== (subject !== undefined)) {
-      throw new MycnetError(
-        "usage",
-        `spores ${operation}: ${subject ? "takes no" : "name the"} subject`,
-      );
-    }
     const client = await AdminClient.open(context, { actsOnNode: operation === "exchange" });
     if (operation === "exchange") {
       return await exchange(client, out) ? exitCodes.ok : exitCodes.failed;

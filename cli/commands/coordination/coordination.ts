@@ -8,6 +8,7 @@ import {
 import { isManual } from "../../../plugins/shared/coordination/cron_requests.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
+import { confirm } from "../../confirm.ts";
 import { resolve } from "node:path";
 import { isKeyMissing } from "../../../plugins/shared/storage/record_cipher.ts";
 import { privateMode, writeFileAtomic } from "../../../plugins/shared/storage/state_files.ts";
@@ -111,14 +112,7 @@ function announceNewGroup(out: Output, formerMembers: readonly string[] = []): v
   out.note(`Warning: ${nodes} may still be in the old Raft group, whose writes will be lost.`);
 }
 
-async function bootstrap(client: AdminClient, out: Output, yes: boolean): Promise<number> {
-  if (!yes) {
-    throw new MycnetError("usage", "confirmation required; nothing was changed", {
-      remedy:
-        "If the cluster has a Raft group whose voters are only down, this starts a second one. " +
-        "If it never had one, add --yes, on one node only.",
-    });
-  }
+async function bootstrap(client: AdminClient, out: Output): Promise<number> {
   const answer = await client.call("POST /api/v1/coordination/state/bootstrap");
   if (out.json) out.value(answer);
   else {
@@ -145,42 +139,29 @@ export const coordination: Command = defineCommand({
     "`restore` does the same from a backup.\n\n" +
     "After `recover` or `restore`, all locks are released, and voters of the old group that come\n" +
     "back join the new one.",
-  maxPositionals: 2,
   options: {
     ...adminOptions,
     yes: { type: "boolean", short: "y", description: "Confirm bootstrap, recover or restore." },
   },
   async run(context) {
-    const { io, out, options: { yes }, positionals: [operation, file] } = context;
+    const { io, out, positionals: [operation, file] } = context;
     const named = file === undefined ? undefined : resolve(io.cwd, file);
-    const needsFile = operation === "backup" || operation === "restore";
-    const isKnown = needsFile || [undefined, "recover", "bootstrap"].includes(operation);
-    if (!isKnown) {
-      throw new MycnetError(
-        "usage",
-        `coordination ${operation}: expected bootstrap, backup, recover or restore`,
-      );
-    }
-    if (needsFile && named === undefined) {
-      throw new MycnetError("usage", `coordination ${operation}: name the file`);
-    }
-    if (!needsFile && named !== undefined) {
-      throw new MycnetError(
-        "usage",
-        `coordination ${operation} takes no file; restore reads a backup`,
-      );
-    }
     const client = await AdminClient.open(context);
     if (operation === undefined) return await show(client, out);
     if (operation === "backup") return await backup(client, out, named!);
-    if (operation === "bootstrap") return await bootstrap(client, out, yes);
-    if (!yes) {
-      throw new MycnetError("usage", "confirmation required; nothing was changed", {
-        remedy:
-          "The connected node would become the only voter of a new Raft group, and writes that " +
-          "it does not have would be lost. To proceed, add --yes.",
-      });
+    if (operation === "bootstrap") {
+      await confirm(
+        context,
+        "If the cluster has a Raft group whose voters are only down, this starts a second one. " +
+          "Start its first group, on this node only",
+      );
+      return await bootstrap(client, out);
     }
+    await confirm(
+      context,
+      "Writes that the connected node does not have would be lost. " +
+        "Make it the only voter of a new Raft group",
+    );
     if (named !== undefined) return await restore(client, out, named);
     const recovered = await client.call("POST /api/v1/coordination/state/recover", untilSettled);
     announceNewGroup(out, recovered.formerMembers);
@@ -212,23 +193,21 @@ function stateOf(run: CronRun): Cell {
 
 export const cron: Command = defineCommand({
   summary: "Show the cluster's cron jobs and their runs, or run one now.",
-  usage: ["cron [job] [options]", "cron run <job> [options]"],
+  usage: ["cron [job] [options]", "cron run <job> [--detach] [--timeout TIME] [options]"],
   details: "With a job name, shows the job's latest runs.\n\n" +
     "`run` starts the job once, on one of the nodes that registered it, and waits for the result.\n" +
     "The schedule is not affected. Exits with 1 if the job is already running, no node has\n" +
     "registered it, or the run fails.",
-  maxPositionals: 2,
   options: cronOptions,
   async run(context) {
-    const { out, runtime, options, positionals: [name, job] } = context;
+    const { out, runtime, positionals: [name, job] } = context;
     if (name === "run" && job !== undefined) return await runJob(context, job);
-    const misuse = new MycnetError("usage", "to start a job, use: mycnet cron run <job>");
-    if (job !== undefined || options.detach || options.timeout !== undefined) throw misuse;
     const client = await AdminClient.open(context);
     const { jobs } = await client.call("GET /api/v1/coordination/jobs");
     const shown = jobs.filter((it) => name === undefined || it.name === name);
     if (name !== undefined && shown.length === 0) {
-      if (name === "run") throw misuse; // Checked this late because a job may be named "run".
+      // Checked this late because a job may be named "run".
+      if (name === "run") throw new MycnetError("usage", "cron run: expected <job>");
       const hint = didYouMean(name, jobs.map((it) => it.name));
       throw new MycnetError("not_found", `there is no job ${JSON.stringify(name)}${hint}`, {
         remedy: "`mycnet cron` lists the jobs.",

@@ -45,7 +45,7 @@ Deno.test("recover refuses a file, which it would not read", async () => {
     () => Response.json({}),
   );
   assert.equal(code, exitCodes.usage);
-  assert.match(err, /restore/);
+  assert.match(err, /recover does not take "backup"/);
 });
 
 Deno.test("recover answers programs with JSON, and tells people that locks wait", async () => {

@@ -2,7 +2,7 @@
 import { parseJson } from "../../../plugins/shared/http/json_values.ts";
 import { maxPageRecords } from "../../../plugins/data/stores/routes/messages.ts";
 import type { JsonRecord } from "../../../plugins/shared/views/store_views.ts";
-import { didYouMean, MycnetError, type StoreTier, textOf } from "../../../core/mod.ts";
+import { MycnetError, type StoreTier, textOf } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
 import {
   type Command,
@@ -45,15 +45,6 @@ const storeOptions = {
 const options = { ...storeOptions, ...adminOptions };
 
 type Context = CommandContext<typeof options>;
-
-/** A subcommand. */
-interface Operation {
-  /** Its arguments, as in the usage line. */
-  readonly takes: readonly string[];
-  /** Its options, besides the tier. */
-  readonly options: readonly string[];
-  run(context: Context, ...args: string[]): Promise<void>;
-}
 
 /**
  * Connects to a node, and finds the store's tier.
@@ -181,45 +172,19 @@ async function watch(context: Context, store: string, key?: string): Promise<voi
   );
 }
 
-const operations = new Map<string, Operation>([
-  ["list", {
-    takes: ["[store]"],
-    options: ["prefix", "values", "limit", "after", "all"],
-    run: list,
-  }],
-  ["get", { takes: ["<store>", "<key>"], options: [], run: get }],
-  ["set", {
-    takes: ["<store>", "<key>", "<value>"],
-    options: ["string", "force", "expect", "ttl"],
-    run: set,
-  }],
-  ["delete", { takes: ["<store>", "<key>"], options: ["expect"], run: remove }],
-  ["watch", { takes: ["<store>", "[key]"], options: ["prefix"], run: watch }],
-]);
-
-/** The subcommand of a command line. @throws `usage` if its arguments or options do not fit. */
-function operationOf({ positionals: [name = "", ...args], options }: Context): Operation {
-  const operation = operations.get(name);
-  if (operation === undefined) {
-    const hint = name && didYouMean(name, [...operations.keys()]);
-    throw new MycnetError("usage", `store: use list, get, set, delete or watch${hint}`);
-  }
-  const { takes } = operation;
-  if (args.length > takes.length || takes[args.length]?.startsWith("<")) {
-    throw new MycnetError("usage", `store ${name} takes ${takes.join(" ")}`);
-  }
-  for (const option of Object.keys(storeOptions) as (keyof typeof storeOptions)[]) {
-    const isGiven = options[option] !== undefined && options[option] !== false;
-    const isTier = option === "primary" || option === "latent";
-    if (!isGiven || isTier || operation.options.includes(option)) continue;
-    throw new MycnetError("usage", `store ${name} does not take --${option}`);
-  }
-  return operation;
-}
+const subcommands: Readonly<
+  Record<string, (context: Context, ...args: string[]) => Promise<void>>
+> = { list, get, set, delete: remove, watch };
 
 export const store: Command = defineCommand({
   summary: "List, read, write, delete and watch the values of shared stores.",
-  usage: Array.from(operations, ([name, { takes }]) => `store ${name} ${takes.join(" ")}`),
+  usage: [
+    "store list [store] [--prefix P] [--values] [--limit N] [--after KEY] [--all]",
+    "store get <store> <key>",
+    "store set <store> <key> <value> [--string] [--force] [--expect REV] [--ttl TIME]",
+    "store delete <store> <key> [--expect REV]",
+    "store watch <store> [key] [--prefix P]",
+  ],
   details:
     'A value is JSON; `-` reads it from standard input. Write {"$bytes": "aGk="}, {"$bigint": "1"},\n' +
     '{"$date": "2030-01-01T00:00:00Z"}, {"$map": [[key, value]]} and {"$set": [value]} for the types\n' +
@@ -227,11 +192,10 @@ export const store: Command = defineCommand({
     "`set` checks the value if the node's program has opened the store with a schema. A token with\n" +
     "the scope read can list the stores; keys, values and changes need the scope operate.\n\n" +
     "Without a store, `list` shows the non-empty stores that running nodes have opened.",
-  maxPositionals: 4,
   options,
   async run(context) {
-    await operationOf(context).run(context, ...context.positionals.slice(1))
-      .catch(explainMissingRoute("mycnet store"));
+    const [name, ...args] = context.positionals;
+    await subcommands[name](context, ...args).catch(explainMissingRoute("mycnet store"));
     return exitCodes.ok;
   },
 });

@@ -82,7 +82,6 @@ export const cp: Command = defineCommand({
     "A folder copied into an existing folder keeps its name; otherwise it takes the destination's\n" +
     "name. Identical files are skipped, and symbolic links are not followed. If a file fails, the\n" +
     "others are still copied and the exit code is 1.",
-  maxPositionals: 2,
   options,
   async run(context) {
     const { io, out, runtime: { host }, positionals, signal } = context;

@@ -56,12 +56,6 @@ function lastName(path: string): string | undefined {
  */
 export function parseCopy(positionals: readonly string[], cwd: string, recursive: boolean): Copy {
   const [from, to] = positionals;
-  if (from === undefined || to === undefined) {
-    throw new MycnetError(
-      "usage",
-      "expected a source and a destination: mycnet cp <file> <node>:<path>, or the reverse",
-    );
-  }
   const [there, here] = [parseRemote(from), parseRemote(to)];
   if (there !== undefined && here !== undefined) {
     throw new MycnetError("usage", "cannot copy from node to node: copy to this machine first");

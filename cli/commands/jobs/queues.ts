@@ -6,19 +6,11 @@ import { type Command, type CommandContext, defineCommand } from "../../command.
 import { confirm } from "../../confirm.ts";
 import { readStdin } from "../../io.ts";
 import { oneOf } from "../../one_of.ts";
-import { type Cell, printable, printableJson } from "../../output.ts";
+import { type Cell, exitCodes, printable, printableJson } from "../../output.ts";
 import { bulkOptions, changeMany, countOf, hasFilter, withProgress } from "./bulk_change.ts";
 import { checkJson } from "../services/call.ts";
 import { showKey } from "../sessions/session_data.ts";
-import {
-  ask,
-  listOptions,
-  printChange,
-  printPages,
-  refuseOtherOptions,
-  Subcommands,
-  type Verbs,
-} from "../subcommands.ts";
+import { ask, listOptions, printChange, printPages, type Subcommand } from "../subcommands.ts";
 import type { AsJson } from "../../../plugins/shared/http/route_types.ts";
 
 const options = {
@@ -43,8 +35,6 @@ type Context = CommandContext<typeof options>;
 
 /** The endpoint's size limit for a request, in bytes. */
 const maxInputBytes = 1024 * 1024;
-
-const command = new Subcommands("queues");
 
 function paramsOf({ positionals: [, queue] }: Context): { queue: string } {
   return { queue };
@@ -179,8 +169,8 @@ async function destroy(context: Context): Promise<void> {
 function oneOrMany(
   action: "retry" | "cancel" | "delete",
   changeOne: (context: Context, id: string) => Promise<void>,
-): Verbs<Context>[string] {
-  const run = (context: Context, id?: string): Promise<void> => {
+): Subcommand<Context> {
+  return (context: Context, id?: string): Promise<void> => {
     const { key } = context.options;
     if (id === undefined) {
       return changeMany(context, {
@@ -193,7 +183,6 @@ function oneOrMany(
     if (key === undefined && !hasFilter(context)) return changeOne(context, id);
     throw new MycnetError("usage", `queues ${action}: give an id or a filter, but not both`);
   };
-  return ["<queue> [id] [--state=STATE]", run];
 }
 
 /** Returns a subcommand that changes a job, and then says one of two things. */
@@ -219,10 +208,10 @@ function changeQueue(verb: "pause" | "resume", note: string): (context: Context)
   };
 }
 
-const verbs: Verbs<Context> = {
-  list: ["<queue> <state>", list],
-  get: ["<queue> <id>", get],
-  add: ["<queue> <json>", add],
+const subcommands: Readonly<Record<string, Subcommand<Context>>> = {
+  list,
+  get,
+  add,
   retry: oneOrMany(
     "retry",
     changeJob(
@@ -236,34 +225,32 @@ const verbs: Verbs<Context> = {
     changeJob("cancel", "Cancelled the job.", "Nothing to do: the job has finished."),
   ),
   delete: oneOrMany("delete", deleteOne),
-  destroy: ["<queue>", destroy],
-  pause: ["<queue>", changeQueue("pause", "Paused. Running jobs finish, and no others start.")],
-  resume: ["<queue>", changeQueue("resume", "Resumed.")],
+  destroy,
+  pause: changeQueue("pause", "Paused. Running jobs finish, and no others start."),
+  resume: changeQueue("resume", "Resumed."),
 };
-
-const bulkVerbs = ["retry", "cancel", "delete"];
 
 export const queues: Command = defineCommand({
   summary: "Show job queues, and add, list, retry or delete their jobs.",
-  usage: command.usage(verbs),
+  usage: [
+    "queues [options]",
+    "queues list <queue> <state> [--limit N]",
+    "queues get <queue> <id>",
+    "queues add <queue> <json> [--id ID] [--key KEY] [--delay TIME] [--priority P] [--replace]",
+    "queues retry|cancel|delete <queue> <id>",
+    "queues retry|cancel|delete <queue> --state STATE [--key KEY] [--since TIME] [--until TIME] [--yes]",
+    "queues destroy <queue> [--yes]",
+    "queues pause|resume <queue>",
+  ],
   details: `The states are ${jobStates.join(", ")}.\n\n` +
     "add reads the JSON from standard input if it is -. Only the workers check it against the schema.\n\n" +
     "With --state instead of an id, retry, cancel and delete change all selected jobs. They count\n" +
     "them first, and ask for confirmation. destroy deletes a queue with all its jobs.",
-  maxPositionals: 3,
   options,
-  run(context) {
-    refuseOtherOptions(context, {
-      id: ["add"],
-      delay: ["add"],
-      priority: ["add"],
-      replace: ["add"],
-      key: ["add", ...bulkVerbs],
-      state: bulkVerbs,
-      since: bulkVerbs,
-      until: bulkVerbs,
-      yes: [...bulkVerbs, "destroy"],
-    });
-    return command.run(context, verbs, overview);
+  async run(context) {
+    const [name, , ...rest] = context.positionals;
+    if (name === undefined) await overview(context);
+    else await subcommands[name](context, ...rest);
+    return exitCodes.ok;
   },
 });

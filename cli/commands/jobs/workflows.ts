@@ -11,7 +11,7 @@ import { runStates } from "../../../plugins/data/workflows/state/records.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
 import { confirm } from "../../confirm.ts";
 import { oneOf } from "../../one_of.ts";
-import { type Cell, printableJson } from "../../output.ts";
+import { type Cell, exitCodes, printableJson } from "../../output.ts";
 import { bulkOptions, changeMany, hasFilter } from "./bulk_change.ts";
 import { checkJson } from "../services/call.ts";
 import { showKey } from "../sessions/session_data.ts";
@@ -21,9 +21,7 @@ import {
   listOptions,
   printChange,
   printPages,
-  refuseOtherOptions,
-  Subcommands,
-  type Verbs,
+  type Subcommand,
 } from "../subcommands.ts";
 import type { AsJson } from "../../../plugins/shared/http/route_types.ts";
 
@@ -39,8 +37,6 @@ const options = {
 } as const;
 
 type Context = CommandContext<typeof options>;
-
-const command = new Subcommands("workflows");
 
 function paramsOf({ positionals: [, workflow] }: Context): { workflow: string } {
   return { workflow };
@@ -206,10 +202,10 @@ async function deleteOne(context: Context, id: string): Promise<void> {
 
 /** Returns a subcommand that changes the run with an id, or those that `--state` selects. */
 function oneOrMany(
-  action: typeof bulkVerbs[number],
+  action: "retry" | "cancel" | "delete",
   changeOne: typeof show,
-): Verbs<Context>[string] {
-  const run = (context: Context, id?: string): Promise<void> => {
+): Subcommand<Context> {
+  return (context: Context, id?: string): Promise<void> => {
     const { force, "run-version": version } = context.options;
     if (id === undefined) {
       if (force) throw new MycnetError("usage", "--force: applies only to one run; give its id");
@@ -219,38 +215,38 @@ function oneOrMany(
     if (version === undefined && !hasFilter(context)) return changeOne(context, id);
     throw new MycnetError("usage", `workflows ${action}: give an id or a filter, but not both`);
   };
-  return [`<workflow> [id] [--state=STATE]${action === "cancel" ? " [--force]" : ""}`, run];
 }
 
-const bulkVerbs = ["retry", "cancel", "delete"] as const;
-
-const verbs: Verbs<Context> = {
-  list: ["<workflow> <state>", list],
-  show: ["<workflow> <id>", show],
-  signal: ["<workflow> <id> <name> [json]", signal],
+const subcommands: Readonly<Record<string, Subcommand<Context>>> = {
+  list,
+  show,
+  signal,
   cancel: oneOrMany("cancel", cancel),
   retry: oneOrMany("retry", resume("retry", "failed, cancelled, stuck or blocked")),
   delete: oneOrMany("delete", deleteOne),
-  skip: ["<workflow> <id>", resume("skip", "stuck")],
+  skip: resume("skip", "stuck"),
 };
 
 export const workflows: Command = defineCommand({
   summary: "Show workflows, and list, signal, cancel, retry or delete their runs.",
-  usage: command.usage(verbs),
+  usage: [
+    "workflows [options]",
+    "workflows list <workflow> <state> [--limit N]",
+    "workflows show <workflow> <id>",
+    "workflows signal <workflow> <id> <name> [json]",
+    "workflows cancel <workflow> <id> [--force]",
+    "workflows retry|delete|skip <workflow> <id>",
+    "workflows cancel|retry|delete <workflow> --state STATE [--since TIME] [--until TIME] [--run-version N]",
+  ],
   details: `The states are ${runStates.join(", ")}.\n\n` +
     "With --state instead of an id, retry, cancel and delete change all selected runs. They count\n" +
     "them first, and ask for confirmation. Only finished runs can be deleted.\n\n" +
     "skip counts a stuck step as failed, or gives up a stuck undo. Reverse its effect by hand first.",
-  maxPositionals: 5,
   options,
-  run(context) {
-    refuseOtherOptions(context, {
-      force: ["cancel"],
-      state: bulkVerbs,
-      since: bulkVerbs,
-      until: bulkVerbs,
-      "run-version": bulkVerbs,
-    });
-    return command.run(context, verbs, overview);
+  async run(context) {
+    const [name, , ...rest] = context.positionals;
+    if (name === undefined) await overview(context);
+    else await subcommands[name](context, ...rest);
+    return exitCodes.ok;
   },
 });

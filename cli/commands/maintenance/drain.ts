@@ -14,7 +14,6 @@ export const drain: Command = defineCommand({
     "Callers switch to other nodes without an error. The command returns when the node is safe to\n" +
     "stop. The node keeps running, and takes work again only after a restart. A node that receives\n" +
     "SIGTERM drains automatically.",
-  maxPositionals: 1,
   options: {
     ...adminOptions,
     timeout: {

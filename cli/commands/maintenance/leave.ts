@@ -115,11 +115,9 @@ export const leave: Command = defineCommand({
     "would have no quorum or sessions too few copies, and returns when the node has stopped. The node\n" +
     "is not banned, and rejoins if it is started again.\n" +
     "It waits for running work, then for copying. After Ctrl-C the node goes on leaving: use --cancel.",
-  maxPositionals: 1,
   options,
   async run(context) {
     const { out, options: { force, cancel }, positionals: [id] } = context;
-    if (id === undefined) throw new MycnetError("usage", "name the node: mycnet leave <node>");
     if (force && cancel) throw new MycnetError("usage", "pass either --force or --cancel");
     const wait = waitOf(context);
     const client = await AdminClient.open(context, { actsOnNode: true });

@@ -1,8 +1,9 @@
 /** `mycnet remove`: bans a node from the cluster permanently. */
 import type { RemovedNode } from "@mycnet/protocols/removals";
-import { MycnetError, type RemovalPlan } from "../../../core/mod.ts";
+import { type RemovalPlan } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../../command.ts";
+import { confirm } from "../../confirm.ts";
 import { type Output, printable } from "../../output.ts";
 
 /** The most nodes that a message lists by name. The rest are counted. */
@@ -64,7 +65,6 @@ export const remove: Command = defineCommand({
     "Without --yes, it only shows what would happen. Without a node, it lists the removed nodes.\n" +
     "Offline nodes learn of the removal when they reconnect. To reuse the id on a new machine, run\n" +
     "`mycnet invite --id <node>`. The token with which the node has joined admits nobody else.",
-  maxPositionals: 1,
   options: {
     ...adminOptions,
     yes: { type: "boolean", short: "y", description: "Confirm the removal." },
@@ -93,9 +93,7 @@ export const remove: Command = defineCommand({
       else announce(plan, certified, out);
       if (plan.isRemoved) return exitCodes.ok;
       if (!out.json) await warnOfGuests(client, id, out);
-      throw new MycnetError("usage", "confirmation required; nothing was changed", {
-        remedy: "To proceed, add --yes.",
-      });
+      await confirm(context, `Remove "${id}"`);
     }
     const done = await client.call("POST /api/v1/network/removal", {
       body: { id, certified, unknown },

@@ -232,11 +232,8 @@ async function run(context: Context): Promise<number> {
 
 export const rollingRestart: Command = defineCommand({
   summary: "Restart nodes one at a time, without failed calls.",
-  usage: [
-    "rolling-restart [--delay 10s]",
-    "rolling-restart --only web-1,web-2",
-    "rolling-restart --retired old-search",
-  ],
+  usage: ["rolling-restart [--delay 10s]"],
+  examples: ["rolling-restart --only web-1,web-2", "rolling-restart --retired old-search"],
   details:
     "Each node first finishes its running calls, jobs, cron runs and transfers, and serves meanwhile.\n" +
     "It then drains, exits and is restarted by its supervisor, with any new code and configuration.\n" +

@@ -1,5 +1,5 @@
 /** `mycnet upgrade`: shows which nodes still need an upgrade, and finalizes it. */
-import { codeOf, didYouMean, MycnetError } from "../../../core/mod.ts";
+import { codeOf, MycnetError } from "../../../core/mod.ts";
 import type { UpgradeStatus } from "../../../plugins/shared/node/cluster_format.ts";
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
@@ -112,16 +112,9 @@ export const upgrade: Command = defineCommand({
     "Lists each node's release. This command installs nothing: see `mycnet rolling-restart`.\n\n" +
     "`finalize` turns on the new release's storage and wire formats, and cannot be undone. It refuses\n" +
     "while a Raft member or a host of shards runs an older release or is unreachable.",
-  maxPositionals: 1,
   options: adminOptions,
   async run(context) {
     const { out, positionals: [operation] } = context;
-    if (operation !== undefined && operation !== "finalize") {
-      const hint = didYouMean(operation, ["finalize"]);
-      throw new MycnetError("usage", `upgrade ${operation}: expected finalize, or nothing${hint}`, {
-        remedy: "To upgrade or roll back, install that release and run `mycnet rolling-restart`.",
-      });
-    }
     const client = await AdminClient.open(context);
     await (operation === undefined ? show(client, out) : finalize(client, out));
     return exitCodes.ok;

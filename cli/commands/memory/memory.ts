@@ -3,10 +3,10 @@ import prettyBytes from "pretty-bytes";
 import { didYouMean, type MemoryStatus, MycnetError } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, explainMissingPlugin } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
+import { confirm } from "../../confirm.ts";
 import { type Cell, exitCodes, type Output } from "../../output.ts";
 import { loadRegion, saveRegion } from "./files.ts";
 
-const operations = ["show", "failover", "remove"];
 const ms = (value: number) => `${value.toFixed(1)} ms`;
 const percent = (part: number) => `${Math.floor(part * 100)}%`;
 
@@ -63,17 +63,6 @@ function list(client: AdminClient): Promise<{ memories: MemoryStatus[] }> {
     .catch(explainMissingPlugin("memory replication is not enabled on this node", remedy));
 }
 
-function checkUsage([operation, ...rest]: readonly string[]): void {
-  if (operation === undefined) return;
-  if (operations.includes(operation) && rest.length === 1) return;
-  if (["save", "load"].includes(operation) && rest.length === 2) return;
-  throw new MycnetError(
-    "usage",
-    `memory ${operation}: expected show, failover or remove, and a region name; ` +
-      "or save or load, a region name and a file",
-  );
-}
-
 export const memory: Command = defineCommand({
   summary: "Show replicated memory regions, with their primary, backup and lag.",
   usage: [
@@ -89,7 +78,6 @@ export const memory: Command = defineCommand({
     "had failed. `remove` deletes a region and its contents on all nodes.\n\n" +
     "`save` writes a region to a file as of one commit, while it runs. `load` checks the whole file,\n" +
     "and then creates the region on the connected node. The file - is standard output or input.",
-  maxPositionals: 3,
   options: {
     ...adminOptions,
     yes: { type: "boolean", short: "y", description: "Confirm the removal." },
@@ -97,9 +85,7 @@ export const memory: Command = defineCommand({
     overwrite: { type: "boolean", description: "Let `load` replace a region that is not lost." },
   },
   async run(context) {
-    const { out, options: { yes, force, overwrite }, positionals: [operation, name, file] } =
-      context;
-    checkUsage(context.positionals);
+    const { out, options: { force, overwrite }, positionals: [operation, name, file] } = context;
     const client = await AdminClient.open(context);
     const { memories } = await list(client);
     if (operation === undefined) {
@@ -123,15 +109,12 @@ export const memory: Command = defineCommand({
       await saveRegion(context, client, name, file);
       return exitCodes.ok;
     }
-    if (operation === "remove" && !yes) {
-      throw new MycnetError("usage", "confirmation required; nothing was changed", {
-        remedy: `The contents of "${name}" would be deleted permanently. To proceed, add --yes.`,
-      });
-    }
+
     if (operation === "failover") {
       await client.call("POST /api/v1/memory/failover", { body: { name } });
     }
     if (operation === "remove") {
+      await confirm(context, `Delete the contents of "${name}" permanently`);
       await client.call("POST /api/v1/memory/remove", { body: force ? { name, force } : { name } });
     }
     if (out.json) out.value(operation === "show" ? found : { name });

@@ -1,15 +1,10 @@
 /** `mycnet vm`: virtual machines that fail over to a backup node. */
 import prettyBytes from "pretty-bytes";
 import { resolve } from "node:path";
-import {
-  codeOf,
-  didYouMean,
-  MycnetError,
-  type VmOptions,
-  type VmStatus,
-} from "../../../core/mod.ts";
+import { codeOf, MycnetError, type VmOptions, type VmStatus } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
+import { confirm } from "../../confirm.ts";
 import { type Cell, exitCodes, type Output, printable } from "../../output.ts";
 import { ProgressLine } from "../cp/progress.ts";
 
@@ -70,28 +65,22 @@ const operations: Readonly<Record<string, (context: Context) => Promise<number>>
 export const vm: Command = defineCommand({
   summary: "Run virtual machines that fail over to a backup node.",
   usage: [
-    "vm run <name> --image disk.qcow2 --memory 1G --backup node-b",
+    "vm",
+    "vm run <name> --image FILE [options]",
     "vm list",
-    "vm status | console | migrate | failover | stop | start <name>",
+    "vm status|console|migrate|failover|stop|start <name> [options]",
     "vm remove <name> --yes",
   ],
+  examples: ["vm run shop --image disk.qcow2 --memory 1G --backup node-b"],
   details:
     "`run` starts the VM on the connected node, and waits until it has a backup or none is available.\n" +
     "`migrate` moves it live, without losing state. `failover` resumes it on the backup from the last\n" +
     "checkpoint, without contacting the primary. `stop` shuts it down, and keeps its disk.\n" +
     "`start` boots a stopped, crashed or lost VM from its newest disk. `remove` deletes its disks.\n\n" +
     "The nodes need the `vm` plugin and QEMU. Exits with 1 if the VM that is shown is not running.",
-  maxPositionals: 2,
   options,
   async run(context) {
     const [operation = "list", name = ""] = context.positionals;
-    if (!Object.hasOwn(operations, operation)) {
-      const hint = didYouMean(operation, Object.keys(operations));
-      throw new MycnetError("usage", `unknown subcommand "vm ${operation}"${hint}`);
-    }
-    if (name === "" && operation !== "list") {
-      throw new MycnetError("usage", `vm ${operation}: name the virtual machine`);
-    }
     const actsOnNode = !["list", "status", "console"].includes(operation);
     const client = await AdminClient.open(context, { actsOnNode });
     try {
@@ -155,12 +144,9 @@ function hasSoughtBackup({ backup, replication }: VmStatus): boolean {
   return (backup ?? replication?.problem) !== undefined;
 }
 
-async function remove({ client, out, name, options: { yes } }: Context): Promise<number> {
-  if (!yes) {
-    throw new MycnetError("usage", "confirmation required; nothing was changed", {
-      remedy: `The disks of "${name}" would be deleted permanently. To proceed, add --yes.`,
-    });
-  }
+async function remove(context: Context): Promise<number> {
+  const { client, out, name } = context;
+  await confirm(context, `Delete the disks of "${name}" permanently`);
   await client.call("POST /api/v1/vms/:name/remove", { params: { name }, limitMs: copyTimeoutMs });
   if (out.json) out.value({ name });
   else out.line(printable(`Removed ${name} and its disks.`));

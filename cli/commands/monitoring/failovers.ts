@@ -60,7 +60,6 @@ export const failovers: Command = defineCommand({
   details:
     "With an id, it lists the takeovers of that failure. With a node, it does so for the node's latest\n" +
     "failure. Times are measured from the first sign of the failure. Planned stops are not listed.",
-  maxPositionals: 1,
   options: adminOptions,
   async run(context) {
     const { out, positionals: [wanted] } = context;

@@ -167,7 +167,8 @@ function print(
 
 export const events: Command = defineCommand({
   summary: "Show cluster events, with the time and the node that reported each.",
-  usage: ["events [options]", "events --follow --type node_failed"],
+  usage: ["events [options]"],
+  examples: ["events --follow --type node_failed"],
   options: {
     type: {
       type: "string",
@@ -226,7 +227,8 @@ function printLine(context: Context, { at, node, level, message, fields }: LogLi
 
 export const logs: Command = defineCommand({
   summary: "Show the merged logs of all nodes.",
-  usage: ["logs [options]", "logs --follow --level warn", "logs --request ID"],
+  usage: ["logs [options]"],
+  examples: ["logs --follow --level warn", "logs --request ID"],
   options: {
     level: {
       type: "string",

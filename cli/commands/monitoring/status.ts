@@ -185,7 +185,6 @@ export const peers: Command = defineCommand({
   summary: "List a running node's peers and its links to them.",
   usage: ["peers [id] [options]"],
   details: "TAGS are those of the peer's certificate. With an id, shows the details of that peer.",
-  maxPositionals: 1,
   options: adminOptions,
   async run(context) {
     const { out, positionals: [id] } = context;
@@ -230,7 +229,6 @@ export const services: Command = defineCommand({
   details:
     "With a name, shows the service's methods and their JSON Schemas. A method marked with ! is not\n" +
     "idempotent: a call that may have run is not retried.",
-  maxPositionals: 1,
   options: adminOptions,
   async run(context) {
     const { out, positionals: [name] } = context;

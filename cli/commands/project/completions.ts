@@ -2,17 +2,10 @@
  * `mycnet completions`: generates a shell completion script from the command table. The script
  * contains every word, so completion starts no process.
  */
-import { MycnetError } from "../../../core/mod.ts";
 import { allOptions, type Command, defineCommand, exitCodes } from "../../command.ts";
+import { subcommandsOf } from "../../usage.ts";
 
 type Table = readonly (readonly [name: string, command: Command])[];
-
-/** Extracts a command's subcommands from its usage lines. */
-function subcommandsOf({ usage }: Command): string[] {
-  return [
-    ...new Set(usage.flatMap((it) => /^\S+ ([a-z][a-z|-]*)( |$)/.exec(it)?.[1].split("|") ?? [])),
-  ];
-}
 
 /**
  * A `case` statement for bash and zsh that sets `offer` from `name`, `word` and the 1-based `at`.
@@ -73,11 +66,9 @@ export const completions: Command = defineCommand({
   details: "In ~/.bashrc:                 source <(mycnet completions bash)\n" +
     "In ~/.zshrc, after compinit:  source <(mycnet completions zsh)\n" +
     "In fish's config.fish:        mycnet completions fish | source",
-  maxPositionals: 1,
   options: {},
   async run({ out, commands, positionals: [shell] }) {
-    const write = scripts.get(shell);
-    if (write === undefined) throw new MycnetError("usage", "name the shell: bash, zsh or fish");
+    const write = scripts.get(shell)!;
     const script = write(
       await Promise.all(
         Object.entries(commands).map(async ([name, load]) => [name, await load()] as const),

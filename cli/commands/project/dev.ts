@@ -168,12 +168,12 @@ async function run(context: Context): Promise<number> {
 
 export const dev: Command = defineCommand({
   summary: "Run the project as three nodes on this machine, with merged logs.",
-  usage: ["dev [module] [options]", "dev --watch app.ts", "dev --workers 2 app.ts"],
+  usage: ["dev [module] [options]"],
+  examples: ["dev --watch app.ts", "dev --workers 2 app.ts"],
   details:
     "The nodes a, b and c are a cluster of their own in .mycnet/dev, which is created if it is\n" +
     "missing. Delete that folder to start without data. Node a has the configured ports, and b and c\n" +
     "the next ones. While they run, other commands reach them: mycnet status.",
-  maxPositionals: 1,
   options,
   handlesSignals: true,
   run,

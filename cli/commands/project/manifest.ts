@@ -1,5 +1,5 @@
 /** `mycnet manifest`: prints what a deployment system needs to run the project's image. */
-import { didYouMean, MycnetError } from "../../../core/mod.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { gatewayOf } from "../../manifest/gateway.ts";
 import { countOf, imageOf, manifestOptions, matching, type Target } from "../../manifest/target.ts";
@@ -12,12 +12,7 @@ const targets: Readonly<Record<string, () => Promise<Target>>> = {
 };
 
 async function run(context: CommandContext<typeof manifestOptions>): Promise<number> {
-  const { io, out, options, positionals: [target = ""] } = context;
-  if (!Object.hasOwn(targets, target)) {
-    const names = Object.keys(targets);
-    const hint = didYouMean(target, names);
-    throw new MycnetError("usage", `manifest: the target must be ${names.join(" or ")}${hint}`);
-  }
+  const { io, out, options, positionals: [target] } = context;
   if (options.image === undefined) {
     throw new MycnetError("usage", "manifest: name the image of your application with --image");
   }
@@ -58,8 +53,8 @@ async function toYaml(documents: readonly object[]): Promise<string> {
 
 export const manifest: Command = defineCommand({
   summary: "Print a deployment manifest for your application's image.",
-  usage: [
-    "manifest kubernetes --image <image> [options]",
+  usage: ["manifest kubernetes|compose --image <image> [options]"],
+  examples: [
     "manifest kubernetes --image example.com/shop:1.0 | kubectl apply -f -",
     "manifest compose --image <image> [--name <name>] [--workers <n>] > compose.yaml",
   ],
@@ -67,7 +62,6 @@ export const manifest: Command = defineCommand({
     "The cluster has three sclerotia (full nodes) and scalable rhizomorphs (worker nodes), which create\n" +
     "their own keys. Run the command in your project, to expose its public gateway. The image's entry point\n" +
     "must be the mycnet command line, as in the Dockerfile of `mycnet new`.",
-  maxPositionals: 1,
   options: manifestOptions,
   run,
 });

@@ -117,7 +117,7 @@ Deno.test("--metrics and --ipv6 configure the project's own instances", async ()
 
 Deno.test("a bad option is refused by name, and nothing is printed", async () => {
   const cases: [readonly string[], RegExp][] = [
-    [[], /the target must be kubernetes/],
+    [[], /expected one of kubernetes, compose/],
     [["kubernets"], /did you mean "kubernetes"/i],
     [["kubernetes"], /--image/],
     [["kubernetes", "--image", "a\nkind: Secret"], /--image .*must be an image/],

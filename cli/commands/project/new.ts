@@ -161,17 +161,13 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
 
 export const newProject: Command = defineCommand({
   summary: "Create a project with a service, a test and a Dockerfile, or a plugin.",
-  usage: [
-    "new <folder> [options]",
-    "new --plugin <kind> <folder>",
-    "new shop --from git+https://example.com/mycnet.git",
-  ],
+  usage: ["new <folder> [options]", "new --plugin <kind> <folder>"],
+  examples: ["new shop --from git+https://example.com/mycnet.git"],
   details:
     "With a tarball or a git URL, the project has a package.json, and npm installs it. A tarball is\n" +
     "copied to vendor/. With a clone, its deno.json links to the clone, and it needs only Deno.\n" +
     "The tasks are dev (one node), cluster (three nodes), test and compile. A plugin has test, which\n" +
     "runs its conformance suite.",
-  maxPositionals: 1,
   options,
   run,
 });

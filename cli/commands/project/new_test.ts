@@ -36,7 +36,7 @@ Deno.test("new overwrites nothing, and writes nothing after a mistake", () =>
     await Deno.writeTextFile(`${folder}/app.ts`, "mine");
     assert.match((await run(folder, "new", ".")).err, /is not empty/);
     assert.match((await run(folder, "new", "app.ts")).err, /is not a folder/);
-    assert.match((await run(folder, "new")).err, /name the folder/);
+    assert.match((await run(folder, "new")).err, /expected <folder>/);
     assert.match((await run(folder, "new", "a", "--from", "no.tgz")).err, /no\.tgz does not exist/);
     assert.match((await run(folder, "new", "a", "--from", ".")).err, /neither a \.tgz file nor/);
     assert.match((await run(folder, "new", "--plugin", "transprt", "a")).err, /mean "transport"/);

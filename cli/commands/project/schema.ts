@@ -102,13 +102,13 @@ function* pageOf(definitions: Readonly<Record<string, SchemaOutline>>): Generato
 
 export const schema: Command = defineCommand({
   summary: "Print the configuration schema, or the permissions a node needs.",
-  usage: ["schema [plugin] [options]", "schema swim", "schema --permissions [module]"],
+  usage: ["schema [plugin] [options]"],
+  examples: ["schema swim", "schema --permissions [module]"],
   details:
     "With a plugin name or `node`, prints its options as a table. Otherwise prints the JSON Schema of\n" +
     "the `mycnet` key, for editors. --permissions prints a `permissions` entry for deno.json with\n" +
     "the least that this configuration needs. Name the module that `mycnet node` loads to include\n" +
     "loading it. Add the permissions of your own code yourself.",
-  maxPositionals: 1,
   options: {
     permissions: { type: "boolean", description: "Print permissions instead of the schema." },
     markdown: { type: "boolean", description: "Print the options of all plugins as Markdown." },

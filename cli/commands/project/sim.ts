@@ -108,7 +108,6 @@ function quoted(word: string): string {
 
 async function run(context: CommandContext<typeof options>): Promise<number> {
   const { io, out, signal, options: given, positionals: [path] } = context;
-  if (path === undefined) throw new MycnetError("usage", "sim: name the scenario's module");
   const seeds = wholeNumber("seeds", given.seeds ?? "100", 1);
   const from = wholeNumber("from", given.from ?? "1", 0);
   const { simulate } = await import("../../../simulator/simulate.ts");
@@ -147,13 +146,13 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
 
 export const sim: Command = defineCommand({
   summary: "Run a simulation scenario with many seeds.",
-  usage: ["sim <module> [options]", "sim scenario.ts --seeds 500"],
+  usage: ["sim <module> [options]"],
+  examples: ["sim scenario.ts --seeds 500"],
   details:
     "The module's default export is a function that receives the simulation. It may also export\n" +
     "`options`, which are those of `simulate`. The command stops at the first seed that fails, prints\n" +
     "the command that repeats it, and exits with 1. Each seed runs twice, to check that the scenario\n" +
     "is deterministic, unless `options.runs` is 1.",
-  maxPositionals: 1,
   options,
   run,
 });

@@ -162,8 +162,7 @@ async function request({ io, out, runtime, options }: Context): Promise<number> 
 }
 
 /** Signs a request with the root key, which must be on this machine. */
-async function sign({ io, out, runtime, options }: Context, file?: string): Promise<number> {
-  if (file === undefined) throw new MycnetError("usage", "certs sign: name the file to sign");
+async function sign({ io, out, runtime, options }: Context, file: string): Promise<number> {
   const text = await readText(resolve(io.cwd, file), { lossy: true });
   const { id, certificate } = await signRequest(await stateFolder(io, options), text, runtime.host);
   if (out.json) out.value({ node: id, certificate });
@@ -174,24 +173,18 @@ async function sign({ io, out, runtime, options }: Context, file?: string): Prom
 
 export const certs: Command = defineCommand({
   summary: "Show certificates and their expiry, or renew an intermediate CA.",
-  usage: [
-    "certs [options]",
-    "certs request --node web-1 > web-1.csr",
-    "certs sign web-1.csr > web-1.pem",
-  ],
+  usage: ["certs [options]", "certs request [options]", "certs sign <file> [options]"],
+  examples: ["certs request --node web-1 > web-1.csr", "certs sign web-1.csr > web-1.pem"],
   details:
     "Lists the root CA, the intermediate CAs of the full nodes on this machine, and the certificates\n" +
     "of all nodes that a running node knows. Renewal is automatic; a certificate that was not\n" +
     "renewed is listed with a remedy. Exits with 1 if one has expired.\n\n" +
     "Renewing an intermediate CA needs the root key (ca.key). If no running node has it, `request`\n" +
     "prints a certificate signing request, and `sign` signs it on the machine with the key.",
-  maxPositionals: 2,
   options: adminOptions,
   run(context) {
     const [operation, file] = context.positionals;
     if (operation === undefined) return list(context);
-    if (operation === "request" && file === undefined) return request(context);
-    if (operation === "sign") return sign(context, file);
-    throw new MycnetError("usage", `certs ${operation}: expected request or sign`);
+    return operation === "request" ? request(context) : sign(context, file);
   },
 });

@@ -37,14 +37,6 @@ const options = {
   "config": { type: "string", short: "c", value: "FILE", description: "The configuration file." },
 } as const satisfies OptionSpecs;
 
-/** The subcommand that each of these options belongs to. */
-const optionSubcommands = {
-  "service": "create",
-  "print-only": "create",
-  "keep-previous": "rotate",
-  "previous": "revoke",
-} as const;
-
 type Context = CommandContext<typeof options>;
 type Entry = Readonly<Record<string, unknown>>;
 
@@ -212,7 +204,7 @@ const operations = new Map(Object.entries({ create, rotate, revoke, list }));
 export const gatewayToken: Command = defineCommand({
   summary: "Create, rotate and revoke tokens that every public gateway accepts.",
   usage: [
-    "gateway-token create <name> [--service <name> ...]",
+    "gateway-token create <name> [--service <name> ...] [--print-only]",
     "gateway-token rotate <name> [--keep-previous]",
     "gateway-token revoke <name> [--previous]",
     "gateway-token list",
@@ -220,24 +212,10 @@ export const gatewayToken: Command = defineCommand({
   details:
     "The token is printed once and stored nowhere. The configuration file gets only its hash, so it\n" +
     "is safe to commit. Deploy the file to every gateway: running nodes reload it by themselves.",
-  maxPositionals: 2,
   options,
   async run(context) {
     const [verb, name] = context.positionals;
-    const operation = operations.get(verb);
-    if (operation === undefined) {
-      throw new MycnetError("usage", "gateway-token: use create, rotate, revoke or list");
-    }
-    if ((verb === "list") !== (name === undefined)) {
-      const takes = verb === "list" ? "no name" : "the name of the token";
-      throw new MycnetError("usage", `gateway-token ${verb} takes ${takes}`);
-    }
-    for (const [option, owner] of Object.entries(optionSubcommands)) {
-      const given = context.options[option as keyof typeof optionSubcommands];
-      if (owner === verb || (typeof given === "boolean" ? !given : given.length === 0)) continue;
-      throw new MycnetError("usage", `--${option} is for gateway-token ${owner}`);
-    }
-    await operation(context, name);
+    await operations.get(verb)!(context, name);
     return exitCodes.ok;
   },
 });

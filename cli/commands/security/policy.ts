@@ -38,9 +38,8 @@ function describeRule(rule: string, { allow }: PolicyRules): string {
 
 export const policy: Command = defineCommand({
   summary: "Check whether the access policy allows a node to do something.",
-  usage: [
-    "policy check <type>[/<id>] <action> <name>",
-    "policy explain <type>[/<id>] <action> <name>",
+  usage: ["policy check|explain <type>/<id> <action> <name> [options]"],
+  examples: [
     "policy check hyphae/camera-1 serve camera",
     "policy explain rhizomorph/meter-7 call settings/get:meter-7 --tag role=meter",
     "policy explain rhizomorph/meter-7 publish reading.meter-7 --tag role=meter",
@@ -52,7 +51,6 @@ export const policy: Command = defineCommand({
     "Write the name as in a rule. The `allow` option of node.serve() is not considered. Exits with 1\n" +
     "if the action is denied. Some methods need more on a table, a workflow or a queue than on a\n" +
     "service. Without --kind, further lines say for which kinds the answer differs.",
-  maxPositionals: 4,
   options: {
     tag: {
       type: "string",
@@ -68,10 +66,7 @@ export const policy: Command = defineCommand({
     config: { type: "string", short: "c", value: "FILE", description: "The configuration file." },
   },
   async run({ io, out, options, positionals }) {
-    const [operation, who = "", act = "", what] = positionals;
-    if ((operation !== "check" && operation !== "explain") || what === undefined) {
-      throw usage(`expected: mycnet policy check <type>[/<id>] <${acts.join("|")}> <name>`);
-    }
+    const [operation, who, act, what] = positionals;
     const [type, id = "any"] = who.split("/");
     if (!isNodeType(type) || !isNodeId(id)) {
       throw usage(`${who}: expected ${nodeTypes.join(", ")}, optionally followed by /<id>`);

@@ -1,6 +1,6 @@
 /** `mycnet state-key`: creates and rotates the key of encryption at rest. It never deletes a key. */
 import { dirname, join, resolve } from "node:path";
-import { codeOf, didYouMean, MycnetError } from "../../../core/mod.ts";
+import { codeOf, MycnetError } from "../../../core/mod.ts";
 import {
   generateKey,
   type KeyList,
@@ -188,47 +188,27 @@ async function retire(context: Context, file: string): Promise<void> {
   else out.note(`Moved ${ids.join(", ")} to ${printable(archive)}. Older backups need that file.`);
 }
 
-interface Subcommand {
-  /** The name of its argument, if it has one. */
-  readonly argument?: string;
-  run(context: Context, argument: string): Promise<void>;
-}
-
-const subcommands: Readonly<Record<string, Subcommand>> = {
-  "add": { run: add },
-  "list": { run: list },
-  "use": { argument: "<id|none>", run: use },
-  "rewrite-ca": { argument: "<file>", run: rewriteCa },
-  "retire": { argument: "<archive>", run: retire },
-};
-
-function usageOf(name: string): string {
-  return `state-key ${name} ${subcommands[name].argument ?? ""}`.trimEnd();
-}
+const subcommands: Readonly<Record<string, (context: Context, argument: string) => Promise<void>>> =
+  { add, list, use, "rewrite-ca": rewriteCa, retire };
 
 export const stateKey: Command = defineCommand({
   summary: "Create and rotate the key that encrypts the state folder.",
-  usage: Object.keys(subcommands).map(usageOf),
+  usage: [
+    "state-key",
+    "state-key add",
+    "state-key list",
+    "state-key use <id|none>",
+    "state-key rewrite-ca <file>",
+    "state-key retire <archive> [--ca-key FILE]",
+  ],
   details:
     `Edits the file in ${keyPathVariable}. \`add\` generates a key, and \`use\` chooses the one that\n` +
     "encrypts after a restart. `rewrite-ca` brings an offline ca.key under that key. `retire` moves\n" +
     "all other keys to an archive, unless the running node still needs one.",
-  maxPositionals: 2,
   options,
   async run(context) {
     const [name = "list", argument] = context.positionals;
-    if (!Object.hasOwn(subcommands, name)) {
-      const unknown = JSON.stringify(name) + didYouMean(name, Object.keys(subcommands));
-      throw new MycnetError("usage", `state-key: unknown subcommand ${unknown}`);
-    }
-    const subcommand = subcommands[name];
-    if ((argument === undefined) !== (subcommand.argument === undefined)) {
-      throw new MycnetError("usage", `expected ${usageOf(name)}`);
-    }
-    if (name !== "retire" && context.options["ca-key"] !== undefined) {
-      throw new MycnetError("usage", "--ca-key: applies only to retire");
-    }
-    await subcommand.run(context, argument);
+    await subcommands[name](context, argument);
     return exitCodes.ok;
   },
 });

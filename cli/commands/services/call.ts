@@ -167,8 +167,8 @@ async function printStream(
 
 export const call: Command = defineCommand({
   summary: "Call a service method and print the result.",
-  usage: [
-    "call <service>/<method> [input] [options]",
+  usage: ["call <service>/<method> [input ...] [options]"],
+  examples: [
     'call greeter/hello \'{"name": "Ada"}\'',
     "call greeter/hello name=Ada times:=3",
     "call greeter/hello - < input.json",
@@ -177,7 +177,6 @@ export const call: Command = defineCommand({
   details:
     "The input is JSON, key=string and key:=json pairs, or - for standard input. A stream prints\n" +
     "one JSON value per line as items arrive. Ctrl-C cancels the call.",
-  maxPositionals: 100,
   options,
   async run(context) {
     const { io, out, positionals: [first, ...given] } = context;

@@ -1,5 +1,4 @@
 /** `mycnet free-keys`: lets the failed calls of a method run again under their idempotency keys. */
-import { MycnetError } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { exitCodes } from "../../output.ts";
@@ -10,16 +9,12 @@ export const freeKeys: Command = defineCommand({
   details:
     "A repeat of such a call then runs the handler again, including what it did before it failed.\n" +
     "Calls that are running, have succeeded or have thrown a declared error keep their keys.",
-  maxPositionals: 1,
   options: {
     ...adminOptions,
     yes: { type: "boolean", short: "y", description: "Free the keys. Default: only count them." },
   },
   async run(context) {
     const { out, options: { yes }, positionals: [method] } = context;
-    if (method === undefined) {
-      throw new MycnetError("usage", "free-keys: expected <service>/<method>");
-    }
     const client = await AdminClient.open(context);
     const dryRun = !yes;
     let freed = 0;

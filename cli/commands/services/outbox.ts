@@ -6,7 +6,6 @@ import { exitCodes, type Output, printable } from "../../output.ts";
 import { formatTimeSpan } from "../../time_span.ts";
 import type { ResultOf } from "../../../plugins/catalog/admin_api.ts";
 
-const operations = ["list", "retry", "delete", "drop"] as const;
 /**
  * The number of dead letters retried in one request. Each may keep its handler busy for a while.
  */
@@ -78,6 +77,7 @@ export const outbox: Command = defineCommand({
   summary: "Show pending guaranteed messages and the dead letter queue; retry or delete.",
   usage: [
     "outbox [options]",
+    "outbox list [options]",
     "outbox retry <number ...|all>",
     "outbox delete <number ...|all>",
     "outbox drop <node>",
@@ -86,16 +86,9 @@ export const outbox: Command = defineCommand({
     "A message becomes a numbered dead letter on the receiver if its handler keeps failing, or on the\n" +
     "sender if it waited too long for the receiver. `retry` handles or sends it again. `drop`\n" +
     "discards all pending messages for a node that is gone.",
-  maxPositionals: 1000,
   options: adminOptions,
   async run(context) {
     const { out, positionals: [operation = "list", ...rest] } = context;
-    if (!(operations as readonly string[]).includes(operation)) {
-      throw new MycnetError("usage", `outbox ${operation}: expected ${operations.join(", ")}`);
-    }
-    if (operation === "drop" && rest.length !== 1) {
-      throw new MycnetError("usage", "outbox drop: name the node that is gone");
-    }
     const client = await AdminClient.open(context, { actsOnNode: operation !== "list" });
     if (operation === "list") {
       const all = await client.call("GET /api/v1/network/outbox");

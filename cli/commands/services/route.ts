@@ -135,7 +135,6 @@ export const route: Command = defineCommand({
     "replaces the previous one. For a permanent change, set plugins.services in the configuration.\n\n" +
     "--set-rules and --clear-rules apply to every node, also after restarts. They need a connection\n" +
     "to a full node.",
-  maxPositionals: 1,
   options,
   async run(context) {
     const { out, positionals: [service], options: given } = context;

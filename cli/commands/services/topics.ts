@@ -73,18 +73,12 @@ export const topics: Command = defineCommand({
     "Write the topic's name as it was defined, such as 'reading.{site}.{device}', and give\n" +
     "its parameters with --param site=ams. A value is JSON, as for `mycnet store`. Subscribers\n" +
     "check it against their schema. Both subcommands need a token with the scope operate.",
-  maxPositionals: 3,
   options,
   async run(context) {
     const [verb, topic, value] = context.positionals;
     const explain = explainMissingRoute("mycnet topics");
-    if (verb === "publish" && value !== undefined) {
-      await publish(context, topic, value).catch(explain);
-    } else if (verb === "listen" && topic !== undefined && value === undefined) {
-      await listen(context, topic).catch(explain);
-    } else {
-      throw new MycnetError("usage", "topics: expected publish <topic> <value>, or listen <topic>");
-    }
+    if (verb === "publish") await publish(context, topic, value).catch(explain);
+    else await listen(context, topic).catch(explain);
     return exitCodes.ok;
   },
 });

@@ -37,31 +37,10 @@ const dateHint = 'write a date as {"$date": "2026-01-31T09:30:00Z"}';
 
 /** The subcommands, by name. */
 export const bulkCommands = {
-  "export": { options: ["prefix"], run: exportSessions },
-  "import": {
-    options: [
-      "overwrite",
-      "dry-run",
-      "key",
-      "rename",
-      "skip",
-      "time-zone",
-      "decimal",
-      "date-format",
-      "encoding",
-      "format",
-      "null",
-      "source-type",
-    ],
-    operand: "a file",
-    run: importSessions,
-  },
-  "delete-many": {
-    options: ["prefix", "erase-history", "dry-run", "yes"],
-    takesConditions: true,
-    run: deleteMany,
-  },
-} as const;
+  "export": exportSessions,
+  "import": importSessions,
+  "delete-many": deleteMany,
+};
 
 async function exportSessions(context: Context, type: string): Promise<void> {
   const { io: { stdout }, out, options: { prefix } } = context;

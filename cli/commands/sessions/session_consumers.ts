@@ -15,10 +15,7 @@ export const consumerOptions = {
 type Context = CommandContext<typeof consumerOptions>;
 
 /** The subcommands, by name. */
-export const consumerCommands = {
-  "set-aside": { options: ["add"], operand: "a consumer", run: setAside },
-  "retry-consumer": { options: [], operand: "a consumer", run: retryConsumer },
-} as const;
+export const consumerCommands = { "set-aside": setAside, "retry-consumer": retryConsumer };
 
 async function setAside(context: Context, type: string, name: string): Promise<void> {
   const { out, options: { add: key } } = context;

@@ -9,6 +9,7 @@ import {
   explainMissingRoute,
 } from "../../admin_client.ts";
 import type { CommandContext } from "../../command.ts";
+import { confirm } from "../../confirm.ts";
 import { type Cell, printable, printableJson } from "../../output.ts";
 import type { JsonRoute, QueryOf, ResultOf } from "../../../plugins/catalog/admin_api.ts";
 
@@ -47,23 +48,8 @@ const shownEvents = 10;
 /** A search for timers reads all sessions. */
 const limitMs = 5 * 60_000;
 
-/** A subcommand, with the options that apply to it. */
-export interface DataCommand {
-  readonly options: readonly string[];
-  readonly operand?: string;
-  run(context: Context, type: string, key: string): Promise<void>;
-}
-
 /** The subcommands, by name. */
-export const dataCommands: Readonly<Record<string, DataCommand>> = {
-  list: { options: ["prefix", "after", "limit", "states"], run: list },
-  timers: { options: ["prefix", "after", "limit"], run: timers },
-  count: { options: [], run: count },
-  get: { options: [], operand: "a key", run: get },
-  retry: { options: [], operand: "a key", run: retry },
-  delete: { options: ["yes", "erase-history"], operand: "a key", run: remove },
-  drop: { options: ["yes"], run: drop },
-};
+export const dataCommands = { list, timers, count, get, retry, delete: remove, drop };
 
 /** Calls a route of sessions. */
 export async function ask<Name extends JsonRoute>(
@@ -191,18 +177,14 @@ async function retry(context: Context, type: string, key: string): Promise<void>
   else out.note(`These timers run again: ${timers.map(showKey).join(", ")}.`);
 }
 
-/** Deletes something. @throws `usage` without `--yes`. */
+/** Deletes something, once the user has confirmed it. */
 export async function deleteConfirmed(
   context: Context,
   what: string,
   remove: () => Promise<unknown>,
 ): Promise<void> {
-  const { out, options, positionals: [, type, key] } = context;
-  if (!options.yes) {
-    throw new MycnetError("usage", "confirmation required; nothing was changed", {
-      remedy: `This deletes ${what} for good. To proceed, add --yes.`,
-    });
-  }
+  const { out, positionals: [, type, key] } = context;
+  await confirm(context, `Delete ${what} for good`);
   await remove();
   if (out.json) out.value({ type, key, deleted: true });
   else out.note(printable(`Deleted ${what}.`));

@@ -4,6 +4,7 @@ import { MycnetError, type UndoReport } from "../../../core/mod.ts";
 import type { ResultOf } from "../../../plugins/catalog/admin_api.ts";
 import { runUndo, type UndoStep } from "../../../plugins/shared/views/undo_views.ts";
 import type { CommandContext } from "../../command.ts";
+import { confirm } from "../../confirm.ts";
 import { type Cell, type Output, printable, printableJson } from "../../output.ts";
 import { formatTimeSpan } from "../../time_span.ts";
 import { ask, deleteConfirmed, limitOf, showKey } from "./session_data.ts";
@@ -37,22 +38,15 @@ const pageEntries = 256;
 const shownCharacters = 200;
 const unknownAdvice = "unknown, because release 6 has not recorded them. Set them again.";
 
-interface HistoryCommand {
-  readonly options: readonly string[];
-  /** Describes the argument after the type. */
-  readonly operand?: string;
-  run(context: Context, type: string, operand: string): Promise<void>;
-}
-
 /** The subcommands, by name. */
-export const historyCommands: Readonly<Record<string, HistoryCommand>> = {
-  "history": { options: ["limit"], operand: "a key", run: history },
-  "undo": { options: ["yes", "dry-run"], operand: "an id", run: undo },
-  "revert": { options: ["to", "before"], operand: "a key", run: revert },
-  "consumers": { options: [], run: consumers },
-  "drop-consumer": { options: ["yes"], operand: "a consumer", run: dropConsumer },
-  "trim-history": { options: ["keep", "yes", "dry-run"], run: trimHistory },
-  "drop-history": { options: ["yes"], run: dropHistory },
+export const historyCommands = {
+  history,
+  undo,
+  revert,
+  consumers,
+  "drop-consumer": dropConsumer,
+  "trim-history": trimHistory,
+  "drop-history": dropHistory,
 };
 
 async function history(context: Context, type: string, key: string): Promise<void> {
@@ -99,8 +93,25 @@ function brief(value: unknown): string {
 }
 
 async function undo(context: Context, type: string, id: string): Promise<void> {
-  const { out, options } = context;
-  const dryRun = options["dry-run"] || !options.yes;
+  const { yes, "dry-run": dryRun } = context.options;
+  if (!yes && !dryRun) {
+    await runAndShowUndo(context, type, id, true);
+    await confirm(context, "Undo these changes");
+  }
+  const { failed } = await runAndShowUndo(context, type, id, dryRun);
+  if (failed === 0) return;
+  throw new MycnetError("conflict", `${failed} sessions could not be undone`, {
+    remedy: "Remove the named causes, and run the command again.",
+  });
+}
+
+async function runAndShowUndo(
+  context: Context,
+  type: string,
+  id: string,
+  dryRun: boolean,
+): Promise<UndoReport> {
+  const { out } = context;
   const summaryOf = ({ undone, unchanged, skipped, failed }: UndoReport): string =>
     `${undone} ${dryRun ? "to undo" : "undone"}, ${unchanged} unchanged, ` +
     `${skipped} changed since, ${failed} failed`;
@@ -128,19 +139,8 @@ async function undo(context: Context, type: string, id: string): Promise<void> {
       out.line("Earlier changes with this id may have expired. Those cannot be undone.");
     }
   }
-  if (!options.yes && !options["dry-run"]) {
-    throw new MycnetError("usage", "confirmation required; nothing was changed", {
-      remedy: "To proceed, add --yes.",
-    });
-  }
-  if (report.failed === 0) return;
-  throw new MycnetError(
-    "conflict",
-    `${report.failed} sessions could not be undone`,
-    {
-      remedy: "Remove the named causes, and run the command again.",
-    },
-  );
+
+  return report;
 }
 
 function showTimers(out: Output, report: UndoReport, dryRun: boolean): void {
@@ -191,14 +191,26 @@ function dropConsumer(context: Context, type: string, name: string): Promise<voi
 }
 
 async function trimHistory(context: Context, type: string): Promise<void> {
-  const { out, options } = context;
-  const { keep } = options;
+  const { keep, yes, "dry-run": dryRun } = context.options;
   if (keep === undefined) {
     throw new MycnetError("usage", "sessions trim-history: expected --keep", {
       remedy: "Say how much of the history stays, such as --keep 1d. With 0s, nothing does.",
     });
   }
-  const dryRun = options["dry-run"] || !options.yes;
+  if (!yes && !dryRun) {
+    await trimAndShow(context, type, keep, true);
+    await confirm(context, "The deleted changes can no longer be read or undone. Delete them");
+  }
+  await trimAndShow(context, type, keep, dryRun);
+}
+
+async function trimAndShow(
+  context: Context,
+  type: string,
+  keep: string,
+  dryRun: boolean,
+): Promise<void> {
+  const { out } = context;
   const trim = await ask(context, "POST /api/v1/sessions/:type/history/trim", {
     params: { type },
     query: { keep, dryRun },
@@ -211,10 +223,6 @@ async function trimHistory(context: Context, type: string): Promise<void> {
       out.line(printable(`The consumer "${name}" is behind, so it starts again with a listing.`));
     }
   }
-  if (options.yes || options["dry-run"]) return;
-  throw new MycnetError("usage", "confirmation required; nothing was changed", {
-    remedy: "The deleted changes can no longer be read or undone. To proceed, add --yes.",
-  });
 }
 
 function dropHistory(context: Context, type: string): Promise<void> {

@@ -10,6 +10,7 @@ import type {
 } from "../../../plugins/shared/views/index_views.ts";
 import type { AdminClient } from "../../admin_client.ts";
 import type { CommandContext } from "../../command.ts";
+import { confirm } from "../../confirm.ts";
 import { type Cell, type Output, printable, printableJson, type Style } from "../../output.ts";
 import { type Condition, parseCondition, typeHint, whereOf } from "./index_conditions.ts";
 import { ask, dataOptions, limitOf, showKey } from "./session_data.ts";
@@ -24,26 +25,13 @@ export const indexOptions = {
 
 type Context = CommandContext<typeof indexOptions>;
 
-/** A subcommand, with the arguments and options that apply to it. */
-export interface IndexCommand {
-  readonly options: readonly string[];
-  readonly operand?: string;
-  readonly takesConditions?: true;
-  run(context: Context, type: string, index: string): Promise<void>;
-}
-
 /** The subcommands, by name. */
-export const indexCommands: Readonly<Record<string, IndexCommand>> = {
-  "indexes": { options: [], run: describe },
-  "query": {
-    options: ["after", "limit", "states", "order", "count", "partition"],
-    operand: "an index",
-    takesConditions: true,
-    run: query,
-  },
-  "check-index": { options: [], operand: "an index", run: check },
-  "rebuild-index": { options: [], operand: "an index", run: rebuild },
-  "drop-index": { options: ["yes"], operand: "an index", run: drop },
+export const indexCommands = {
+  "indexes": describe,
+  query,
+  "check-index": check,
+  "rebuild-index": rebuild,
+  "drop-index": drop,
 };
 
 /** How long an overview waits for the indexes of all types, in ms. */
@@ -316,13 +304,9 @@ async function rebuild(context: Context, type: string, index: string): Promise<v
 }
 
 async function drop(context: Context, type: string, index: string): Promise<void> {
-  const { out, options } = context;
+  const { out } = context;
   const what = `the definitions of the index "${index}" of "${type}" that no running host declares`;
-  if (!options.yes) {
-    throw new MycnetError("usage", "confirmation required; nothing was changed", {
-      remedy: `This drops ${what}. The sessions stay. To proceed, add --yes.`,
-    });
-  }
+  await confirm(context, `The sessions stay. Drop ${what}`);
   await ask(context, "DELETE /api/v1/sessions/:type/indexes/:index", { params: { type, index } });
   if (out.json) out.value({ type, index, dropped: true });
   else out.note(printable(`Dropped ${what}.`));

@@ -28,11 +28,8 @@ type Context = CommandContext<typeof reshardOptions>;
 
 /** The subcommand. */
 export const reshardCommands = {
-  reshard: {
-    options: ["shards", "partitioned", "unpartitioned", "drop-history", "dry-run", "cancel"],
-    run: (context: Context, type: string): Promise<void> =>
-      context.options.cancel ? cancelAlone(context, type) : reshard(context, type),
-  },
+  reshard: (context: Context, type: string): Promise<void> =>
+    context.options.cancel ? cancelAlone(context, type) : reshard(context, type),
 };
 
 async function reshard(context: Context, type: string): Promise<void> {

@@ -4,6 +4,7 @@ import type { ClusterLog, ClusterSessions } from "../../../plugins/shared/views/
 import type { IndexView } from "../../../plugins/shared/views/index_views.ts";
 import { AdminClient } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
+import { confirm } from "../../confirm.ts";
 import { type Cell, exitCodes, type Output, printable, printableJson } from "../../output.ts";
 import { bulkCommands, bulkOptions } from "./session_bulk.ts";
 import { consumerCommands, consumerOptions } from "./session_consumers.ts";
@@ -35,9 +36,11 @@ const options = {
   },
 } as const;
 
-interface Subcommand extends Usage {
-  run(context: CommandContext<typeof options>, type: string, operand: string): Promise<void>;
-}
+type Subcommand = (
+  context: CommandContext<typeof options>,
+  type: string,
+  operand: string,
+) => Promise<void>;
 
 const subcommands: Readonly<Record<string, Subcommand>> = {
   ...dataCommands,
@@ -46,37 +49,10 @@ const subcommands: Readonly<Record<string, Subcommand>> = {
   ...consumerCommands,
   ...bulkCommands,
   ...reshardCommands,
+  "accept-loss": acceptLoss,
+  "losses": listLosses,
+  migrate,
 };
-
-/** The options that apply only to some subcommands. */
-const subcommandOptions = [
-  "prefix",
-  "after",
-  "limit",
-  "states",
-  "order",
-  "count",
-  "shard",
-  "add",
-  "yes",
-  "dry-run",
-  "erase-history",
-  "to",
-  "overwrite",
-  "key",
-  "rename",
-  "skip",
-  "time-zone",
-  "decimal",
-  "source-type",
-  "before",
-  "keep",
-  "shards",
-  "partitioned",
-  "unpartitioned",
-  "drop-history",
-  "cancel",
-] as const;
 
 function lagOf(shards: readonly ShardStatus[]): string {
   const lags = shards.flatMap((it) => it.copies.flatMap(({ lag }) => lag ?? []));
@@ -145,8 +121,8 @@ function find({ logs }: ClusterSessions, name: string): ClusterLog {
   });
 }
 
-/** Shows the shards that may be given up, and throws. */
-function refuseUnconfirmed(out: Output, log: ClusterLog, only: number | undefined): never {
+/** Shows the shards that may be given up. */
+function showLostShards(out: Output, log: ClusterLog, only: number | undefined): void {
   const asked = log.shards.filter((it) => only === undefined || it.shard === only);
   if (asked.length === 0) {
     const message = `"${log.name}" has no shard ${only}; it has 0 to ${log.shards.length - 1}`;
@@ -167,9 +143,6 @@ function refuseUnconfirmed(out: Output, log: ClusterLog, only: number | undefine
     out.line("Acknowledged changes will be lost permanently, even if its nodes return later.");
     out.line("To lose nothing, start those nodes instead.");
   }
-  throw new MycnetError("usage", "confirmation required; nothing was changed", {
-    remedy: "To proceed, add --yes.",
-  });
 }
 
 function shardOption(
@@ -196,7 +169,8 @@ async function acceptLoss(context: CommandContext<typeof options>, name: string)
   const shard = shardOption(context);
   const client = await AdminClient.open(context);
   if (!yes) {
-    refuseUnconfirmed(out, find(await client.call("GET /api/v1/cluster/sessions"), name), shard);
+    showLostShards(out, find(await client.call("GET /api/v1/cluster/sessions"), name), shard);
+    await confirm(context, "Give up these shards");
   }
   const { shards } = await client.call("POST /api/v1/shards/accept-loss", {
     body: {
@@ -244,88 +218,39 @@ async function overview(context: CommandContext<typeof options>, name?: string):
   for (const { node, reason } of silent) out.note(printable(`No data from ${node}: ${reason}`));
 }
 
-/** The arguments after its type, and the options, that a subcommand takes. */
-interface Usage {
-  readonly options: readonly string[];
-  readonly operand?: string;
-  readonly takesConditions?: true;
-}
-
-const verbs: Readonly<Record<string, Usage>> = {
-  ...subcommands,
-  "accept-loss": { options: ["shard", "yes"] },
-  "losses": { options: ["shard"] },
-  "migrate": { options: ["dry-run"] },
-};
-
-/** @throws `usage` for an argument or option that a subcommand does not take. */
-function checkUsage(context: CommandContext<typeof options>): void {
-  const [verb, type, third, ...conditions] = context.positionals;
-  // A single argument is a type, even if a subcommand has its name.
-  const isView = type === undefined && verb !== "accept-loss";
-  const [, command] = Object.entries(verbs).find(([it]) => it === verb && type !== undefined) ?? [];
-  if (!isView && command === undefined) {
-    const names = Object.keys(verbs).join(", ");
-    throw new MycnetError("usage", `sessions: expected a type, or one of ${names} and a type`);
-  }
-  const operand = command?.operand;
-  const expected = operand === undefined ? "a type" : `a type and ${operand}`;
-  if (operand !== undefined && third === undefined) {
-    throw new MycnetError("usage", `sessions ${verb}: expected ${expected}`);
-  }
-  const surplus = operand === undefined ? third : conditions[0];
-  if (surplus !== undefined && !command?.takesConditions) {
-    throw new MycnetError("usage", `sessions ${verb}: expected only ${expected}`);
-  }
-  const isGiven = (value: unknown): boolean =>
-    Array.isArray(value) ? value.length > 0 : (value ?? false) !== false;
-  const stray = subcommandOptions
-    .find((it) => isGiven(context.options[it]) && !command?.options.includes(it));
-  if (stray !== undefined) throw strayOption(stray, verb, command);
-}
-
-/** @param command is undefined if the arguments name no subcommand with a type. */
-function strayOption(name: string, verb: string | undefined, command?: Usage): MycnetError {
-  const takers = Object.keys(verbs).filter((it) => verbs[it].options.includes(name));
-  if (verb !== undefined && takers.includes(verb)) {
-    const example = `mycnet sessions ${verb} <type> --${name}`;
-    return new MycnetError("usage", `sessions ${verb}: expected a type, as in \`${example}\``);
-  }
-  const similar = didYouMean(`--${name}`, command?.options.map((it) => `--${it}`) ?? []);
-  const hint = similar || `, only to ${takers.map((it) => `\`${it} <type>\``).join(", ")}`;
-  const message = `--${name}: does not apply to sessions ${verb ?? "alone"}${hint}`;
-  return new MycnetError("usage", message);
-}
-
 export const sessions: Command = defineCommand({
   summary: "Show session types and their shards, and list, change or undo sessions.",
   usage: [
     "sessions",
     "sessions <type>",
-    "sessions list <type> [--prefix P] [--states]",
+    "sessions list <type> [--prefix P] [--after KEY] [--limit N] [--states]",
     "sessions count <type>",
-    "sessions timers <type>",
+    "sessions timers <type> [--prefix P] [--after KEY] [--limit N]",
     "sessions get <type> <key>",
     "sessions retry <type> <key>",
     "sessions delete <type> <key> [--erase-history] --yes",
-    "sessions delete-many <type> [--prefix P] [<index> field=value ...]",
+    "sessions delete-many <type> [<index> field=value ...] [--prefix P] [--erase-history] [--dry-run] [--yes]",
     "sessions export <type> [--prefix P]",
-    "sessions import <type> <file> [--key COLUMN] [--overwrite] [--dry-run]",
-    "sessions history <type> <key>",
-    "sessions undo <type> <id> --yes",
+    "sessions import <type> <file> [--key COLUMN] [--overwrite] [--dry-run] [--rename A=B] " +
+    "[--skip COLUMN] [--time-zone ZONE] [--decimal MARK] [--date-format FORMAT] " +
+    "[--encoding NAME] [--format NAME] [--null TEXT] [--source-type TYPE]",
+    "sessions history <type> <key> [--limit N]",
+    "sessions undo <type> <id> [--dry-run] --yes",
     "sessions revert <type> <key> --to POSITION",
+    "sessions revert <type> <key> --before POSITION",
     "sessions consumers <type>",
     "sessions set-aside <type> <consumer> [--add KEY]",
     "sessions retry-consumer <type> <consumer>",
     "sessions drop-consumer <type> <name> --yes",
-    "sessions trim-history <type> --keep DURATION --yes",
+    "sessions trim-history <type> --keep DURATION [--dry-run] --yes",
     "sessions drop-history <type> --yes",
     "sessions drop <type> --yes",
     "sessions migrate <type> [--dry-run]",
-    "sessions reshard <type> [--shards N] [--partitioned | --unpartitioned] [--dry-run]",
+    "sessions reshard <type> [--shards N] [--partitioned | --unpartitioned] [--drop-history] [--dry-run]",
     "sessions reshard <type> --cancel",
     "sessions indexes <type>",
-    "sessions query <type> <index> [field=value ...] [--states] [--order desc] [--count]",
+    "sessions query <type> <index> [field=value ...] [--states] [--order desc] [--count] " +
+    "[--after CURSOR] [--limit N] [--partition KEY]",
     "sessions check-index <type> <index>",
     "sessions rebuild-index <type> <index>",
     "sessions drop-index <type> <index> --yes",
@@ -347,16 +272,12 @@ export const sessions: Command = defineCommand({
     "`check-index` compares an index with the sessions, and fails if it finds faults.\n" +
     "`accept-loss` restarts shards whose in-sync copies are all gone, which loses acknowledged changes.\n" +
     "Without --yes, it only shows the affected shards. `losses` shows again what it has named as lost.",
-  maxPositionals: Infinity,
   options,
   async run(context) {
     const [name, type, operand] = context.positionals;
-    checkUsage(context);
+    // A single argument is a type, even if a subcommand has its name.
     if (type === undefined) await overview(context, name);
-    else if (name === "accept-loss") await acceptLoss(context, type);
-    else if (name === "losses") await listLosses(context, type);
-    else if (name === "migrate") await migrate(context, type);
-    else await subcommands[name].run(context, type, operand);
+    else await subcommands[name](context, type, operand);
     return exitCodes.ok;
   },
 });

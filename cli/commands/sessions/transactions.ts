@@ -1,7 +1,8 @@
 /** `mycnet transactions`: lists unfinished transactions, and resolves those in doubt. */
-import { MycnetError, type PendingTransaction } from "../../../core/mod.ts";
+import { type PendingTransaction } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, explainMissingPlugin } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
+import { confirm } from "../../confirm.ts";
 import { type Cell, exitCodes, type Output } from "../../output.ts";
 import { formatTimeSpan } from "../../time_span.ts";
 
@@ -33,22 +34,18 @@ export const transactions: Command = defineCommand({
   details:
     "A transaction is in doubt only after the coordination store was restored or replaced. It keeps\n" +
     "its locks until you commit or abort it. First check whether any participant has its changes.",
-  maxPositionals: 2,
   options: {
     ...adminOptions,
     yes: { type: "boolean", short: "y", description: "Confirm the decision." },
   },
   async run(context) {
-    const { out, options: { yes }, positionals: [verb, id] } = context;
+    const { out, positionals: [verb, id] } = context;
     const outcome = verb === "commit" || verb === "abort" ? verb : undefined;
-    if (verb !== undefined && (outcome === undefined || id === undefined)) {
-      const message = `transactions ${verb}: expected commit or abort, and a transaction id`;
-      throw new MycnetError("usage", message);
-    }
-    if (outcome !== undefined && !yes) {
-      throw new MycnetError("usage", "confirmation required; nothing was changed", {
-        remedy: "A wrong decision leaves the transaction partly applied. To proceed, add --yes.",
-      });
+    if (outcome !== undefined) {
+      await confirm(
+        context,
+        `A wrong decision leaves the transaction partly applied. Decide to ${outcome} it`,
+      );
     }
     const client = await AdminClient.open(context);
     const { transactions: pending } = await list(client);

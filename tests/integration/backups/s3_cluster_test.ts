@@ -188,7 +188,7 @@ serverTest(seaweedfs, "the upload of a killed node is aborted by the next backup
 
 clusterTest("`backup list` lists a folder, and a backup of that name needs a path", async () => {
   await using it = await start(["a"]);
-  assert.match(await it.mycnet("backup list"), /list needs a folder.*exit 2/s);
+  assert.match(await it.mycnet("backup list"), /list: expected <folder>.*exit 2/s);
   assert.match(await it.mycnet("backup ./list"), /exit 0$/);
   await Deno.copyFile(`${it.folder}/list`, `${it.folder}/${backupName("test", 0)}`);
   await Deno.copyFile(`${it.folder}/list`, `${it.folder}/list.partial.tmp`);

@@ -61,7 +61,7 @@ clusterTest("gateway-token finds the gateway, and explains mistakes", async () =
   assert.match((await two.run("create till --gateway inner")).err, /already has.*rotate till/s);
   assert.match((await two.run("revoke til --gateway inner")).err, /did you mean "till"/);
   assert.match((await two.run("create x --service a/*")).err, /--service "a\/\*"/);
-  assert.match((await two.run("create x --previous")).err, /is for gateway-token revoke/);
+  assert.match((await two.run("create x --previous")).err, /applies only to gateway-token revoke/);
   await using none = await project({});
   assert.match((await none.run("create till")).err, /has no "public-gateway"/);
   assert.match((await none.run("create till --print-only")).err, /"tokenHash": "sha256:/);

@@ -30,7 +30,7 @@ guestTest("what cannot be done with a virtual machine is said", async (t) => {
     await fails(/memory: cannot allocate/, ...web, "--memory=99999G");
     await fails(/publish.0: must be/, ...web, "--publish=80:80,guestfwd");
     await fails(/migrate/, "migrat", "web");
-    await fails(/name the virtual machine/, "status");
+    await fails(/vm status: expected <name>/, "status");
   });
   const secret = `${lab.folder}/secret`;
   await Deno.writeTextFile(secret, "secret".repeat(512));

@@ -67,7 +67,7 @@ clusterTest("add keeps the queue's settings, and uses its version", async () => 
   assert.match(await it.run("add", "mails", "a"), /not JSON/);
   assert.match(await it.run("add", "mails", '"a"', "--delay", "soon"), /delay.*must be a duration/);
   assert.match(await it.run("add", "mails", '"a"', "--replace"), /needs the id/);
-  assert.match(await it.run("pause", "mails", "--id", "x"), /--id: applies only to add/);
+  assert.match(await it.run("pause", "mails", "--id", "x"), /--id: applies only to queues add/);
 
   const flags = ["--id", "x", "--key", "ada", "--priority", "high", "--delay"];
   assert.equal(await it.run("add", "mails", '"old"', ...flags, "2090-01-31T12:00Z"), "0 x\n");

@@ -94,8 +94,11 @@ clusterTest("a query takes values of every type, ranges and cursors", async () =
     assert.match(await query("owner=ada", "--partition", "a", ...flags), /without partitions/);
   }
   assert.match(await query("owner=ada", "--count", "--states"), /with --count.*exit 2/s);
-  assert.match(await it.sessions("query", "item"), /expected a type and an index.*exit 2/s);
-  assert.match(await it.sessions("check-index", "item", "byOwner", "x"), /expected only.*exit 2/s);
+  assert.match(await it.sessions("query", "item"), /expected <type> <index>.*exit 2/s);
+  assert.match(
+    await it.sessions("check-index", "item", "byOwner", "x"),
+    /does not take "x".*exit 2/s,
+  );
 });
 
 clusterTest("the commands show, check, rebuild and drop indexes", async () => {

@@ -75,7 +75,7 @@ clusterTest("the command shows and changes runs, which is audited and counted", 
   assert.match(await it.command("list", "order", "stuck"), /"<b>ada\\u001b.* 3 +stuck .*charge/);
   assert.match(await it.command("list", "orders", "stuck"), /mean "order"/);
   assert.match(await change("signal"), /expected <workflow> <id> <name> \[json\]/);
-  assert.match(await change("skip", "--force"), /applies only to cancel/);
+  assert.match(await change("skip", "--force"), /applies only to workflows cancel/);
   await change("skip");
   await assert.rejects(it.run.result(), { code: "run_failed" });
   assert.match(
