@@ -231,9 +231,9 @@ export const sessions: Command = defineCommand({
     "sessions delete <type> <key> [--erase-history] --yes",
     "sessions delete-many <type> [<index> field=value ...] [--prefix P] [--erase-history] [--dry-run] [--yes]",
     "sessions export <type> [--prefix P]",
-    "sessions import <type> <file> [--key COLUMN] [--overwrite] [--dry-run] [--rename A=B] " +
+    "sessions import <type> <file> [--key COLUMN] [--overwrite] [--dry-run] [--rename COLUMN=FIELD] " +
     "[--skip COLUMN] [--time-zone ZONE] [--decimal MARK] [--date-format FORMAT] " +
-    "[--encoding NAME] [--format NAME] [--null TEXT] [--source-type TYPE]",
+    "[--encoding NAME] [--format FORMAT] [--null TEXT] [--source-type TYPE]",
     "sessions history <type> <key> [--limit N]",
     "sessions undo <type> <id> [--dry-run] --yes",
     "sessions revert <type> <key> --to POSITION",
@@ -250,7 +250,7 @@ export const sessions: Command = defineCommand({
     "sessions reshard <type> --cancel",
     "sessions indexes <type>",
     "sessions query <type> <index> [field=value ...] [--states] [--order desc] [--count] " +
-    "[--after CURSOR] [--limit N] [--partition KEY]",
+    "[--after CURSOR] [--limit N] [--partition P]",
     "sessions check-index <type> <index>",
     "sessions rebuild-index <type> <index>",
     "sessions drop-index <type> <index> --yes",
