@@ -1,5 +1,9 @@
 /** The `spores` plugin: the node's table of spores (signed replicated records). */
-import { defaultSporeTableConfig as usual, type SporeTable } from "@mycnet/protocols/spore";
+import {
+  defaultSporeTableConfig as usual,
+  sporeStatement,
+  type SporeTable,
+} from "@mycnet/protocols/spore";
 import { z } from "zod";
 import {
   adminRoutes,
@@ -26,7 +30,7 @@ import {
   transport,
 } from "../../core/mod.ts";
 import { lastNames } from "../shared/certificates/last_names.ts";
-import { renewalChecks } from "../shared/certificates/renewed.ts";
+import { hasSameRights, renewalChecks } from "../shared/certificates/renewed.ts";
 import { lazyModule } from "../shared/node/lazy_module.ts";
 import { servedStoreEngines } from "../shared/stores/served_engines.ts";
 import { CustomExchanges, linkGossip } from "./custom_exchanges.ts";
@@ -34,7 +38,9 @@ import { Divergence } from "./divergence.ts";
 import { SporeNames } from "./last_names.ts";
 import { followNodeEntry, LeaveNotice } from "./node_entry.ts";
 import type { SporePersistence } from "./persistence.ts";
-import { hasRenewed } from "./renewed_peers.ts";
+import type { CertifiedName } from "@mycnet/protocols/removals";
+import { X509Certificate } from "node:crypto";
+import { namesIn } from "../shared/certificates/chain.ts";
 import { NodeSpores } from "./spores.ts";
 import { LatentTables } from "../shared/stores/latent_tables.ts";
 import { type RawQueryInput, typedGroup, typedRoute } from "../shared/http/router.ts";
@@ -180,3 +186,16 @@ const plugin: Plugin<Spores> = definePlugin({
   },
 });
 export default plugin;
+
+/**
+ * Finds a peer's renewed certificate in its spores, for `renewalChecks`. Only the same key proves
+ * that the link's other end has the certificate.
+ */
+function hasRenewed(table: SporeTable, identity: Identity, before: CertifiedName): boolean {
+  const spore = table.tier("latent").get(`services/${before.id}`)?.spore;
+  if (spore === undefined) return false;
+  const [bytes, signature, chain] = spore.signed;
+  if (!identity.verify(sporeStatement(bytes, chain), { signature, chain }).ok) return false;
+  const [now] = namesIn(chain.map((it) => new X509Certificate(it)));
+  return now?.key === before.key && hasSameRights(now, before);
+}

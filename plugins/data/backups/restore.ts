@@ -5,6 +5,7 @@
 import {
   type Backups,
   codeOf,
+  forEachConcurrently,
   MycnetError,
   type RestoreOptions,
   type RestoreReport,
@@ -19,7 +20,6 @@ import { findLosses, resumeWaiting, typesIn } from "./losses.ts";
 import { raiseNumbers } from "./numbers.ts";
 import { Precautions, separatedTypes } from "./partial_restore.ts";
 import { checkRestore, hasData } from "./restore_checks.ts";
-import { findOutages } from "./restore_outcome.ts";
 import { checkSelection, planRestore, type RestorePlan, selectTypes } from "./restore_plan.ts";
 import { checkNotInterrupted } from "./restore_progress.ts";
 import { Restore, type RestoreParts } from "./restore_run.ts";
@@ -27,6 +27,8 @@ import { findScope } from "./restore_scope.ts";
 import { lostShards } from "./restore_targets.ts";
 import { type BackupDependencies, findTypes, type Run, type RunOptions, startRun } from "./run.ts";
 import { commit } from "./tables.ts";
+
+const concurrentShards = 32;
 
 /** See `Backups.restore`. */
 export async function restoreBackup(
@@ -155,4 +157,33 @@ async function restoreSession(
     throw hasData(`"${shards.type}" has the session ${JSON.stringify(key)}`);
   }
   return warnings;
+}
+
+/** A type that does not answer. */
+interface Outage {
+  readonly type: string;
+  readonly warning: string;
+}
+
+/** Asks every shard of these types, for as long as a failover may take. */
+async function findOutages(run: Run, types: readonly string[]): Promise<Outage[]> {
+  const outages = await Promise.all(types.map((type) => findOutage(run, type)));
+  return outages.filter((it) => it !== undefined);
+}
+
+async function findOutage(run: Run, type: string): Promise<Outage | undefined> {
+  try {
+    const shards = await run.open(type);
+    await forEachConcurrently(
+      shards.all,
+      concurrentShards,
+      (it) => shards.ask(it, "isEmpty", null),
+    );
+    return undefined;
+  } catch (error) {
+    run.signal.throwIfAborted();
+    const warning = `"${type}" stays unavailable: ${textOf(error)}. If it has too few copies, ` +
+      "start your program on another host.";
+    return { type, warning };
+  }
 }

@@ -14,6 +14,7 @@ import {
   type Replication,
   type ReplicationLog,
   type Spores,
+  statedReason,
 } from "../../../core/mod.ts";
 import type { TakeRaftBackup } from "../../shared/backup/raft_backups.ts";
 import { backupsTable } from "../../shared/backup/records.ts";
@@ -26,7 +27,6 @@ import { backupLock } from "../shards/requests/requests.ts";
 import type { TypeShards } from "../shards/requests/type_shards.ts";
 import type { RestoreComparison } from "../shared/partial_restores.ts";
 import type { OpenedStores } from "./opened_stores.ts";
-import { isRetired } from "./retired_types.ts";
 
 /** Longer than the lease of a node that has crashed with the lock, in ms. */
 const lockWaitMs = 15_000;
@@ -194,4 +194,19 @@ async function probeUnlessRetired(
 function first<T>([provider]: LiveList<T>): T {
   if (provider !== undefined) return provider;
   throw missingPlugin("mycnet.shards", "backups need the mycnet.shards plugin on this node");
+}
+
+/** True if each node with an in-sync copy says that it has retired a type, and no other hosts it. */
+async function isRetired(log: LogStatus, shards: TypeShards): Promise<boolean> {
+  const holders = new Set(log.shards.flatMap((it) => it.copies.map((copy) => copy.node)));
+  for (const node of new Set([...holders, ...log.hosts])) {
+    try {
+      await shards.inspect(node);
+      return false;
+    } catch (error) {
+      // Nothing removes a former host from the records of a retired type, so it may be long gone.
+      if (holders.has(node) && statedReason(error) !== "type_retired") return false;
+    }
+  }
+  return holders.size > 0;
 }

@@ -1,8 +1,9 @@
 /** The part of the `mycnet.backups` plugin that takes and restores backups. */
-import { resolve } from "node:path";
+import { join, resolve } from "node:path";
 import {
   adminRoutes,
   type Backups,
+  type Databases,
   healthSources,
   metricFamilies,
   MycnetError,
@@ -14,7 +15,15 @@ import type { S3Options } from "../../shared/backup/s3/client.ts";
 import { isS3Url, parseS3Url } from "../../shared/backup/s3/location.ts";
 import { ClusterClock } from "../../shared/node/cluster_clock.ts";
 import type { Destination } from "./destination.ts";
-import { folderDestination } from "./folder.ts";
+import {
+  entriesIn,
+  folderMode,
+  ignoreNotFound,
+  privateMode,
+  syncFolder,
+  writeFileAtomic,
+} from "../../shared/storage/state_files.ts";
+import { besideReserve, diskOf } from "../../shared/storage/disk_reserve.ts";
 import type { BackupsScope } from "./needs.ts";
 import { restoreBackup, unpause } from "./restore.ts";
 import { backupRoutes } from "./routes.ts";
@@ -23,6 +32,9 @@ import { ScheduledBackups } from "./schedule.ts";
 import { takeBackup } from "./take.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
 import { backupsSource } from "./last_backup.ts";
+
+const suffix = "partial";
+const temporaryEnding = `.${suffix}.tmp`;
 
 /** Starts the part. */
 export function startServer(
@@ -77,4 +89,28 @@ async function openDestination(
     ...options,
     env: readEnvIfGranted,
   });
+}
+
+/** Returns the destination for a folder, which is created when it is needed. */
+function folderDestination(folder: string, disks: Iterable<Databases> = []): Destination {
+  const names = async () => (await entriesIn(folder)).map((it) => it.name);
+  const remove = (name: string) => Deno.remove(join(folder, name)).catch(ignoreNotFound);
+  return {
+    names,
+    remove,
+    async removeLeftovers(isAbandoned) {
+      const temporary = (await names()).filter((it) => it.endsWith(temporaryEnding));
+      for (const name of temporary) {
+        if (isAbandoned(name.slice(0, -temporaryEnding.length))) await remove(name);
+      }
+    },
+    async save(name, parts) {
+      const path = join(folder, name);
+      await Deno.mkdir(folder, { recursive: true, mode: folderMode });
+      const fitting = besideReserve(diskOf(disks, folder), parts, "the backup");
+      await writeFileAtomic(path, ReadableStream.from(fitting), privateMode, suffix);
+      await syncFolder(folder);
+      return path;
+    },
+  };
 }

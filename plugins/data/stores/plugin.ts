@@ -7,21 +7,33 @@ import {
   emptyConfig,
   healthSources,
   type Host,
+  invalidOption,
   type LiveList,
+  memberState,
+  onAbort,
+  oneOf,
+  option,
   type Plugin,
+  type Schema,
   type SharedStores,
   sharedStores,
+  type Spores,
   spores,
+  type StoreOptions,
   type StoreOwner,
   tableUsed,
+  textOf,
+  validateStrictly,
 } from "../../../core/mod.ts";
-import { checkStoreArguments } from "./arguments.ts";
 import { checkName } from "../../shared/coordination/names.ts";
 import { ClusterClock, withAgreedTime } from "../../shared/node/cluster_clock.ts";
 import { LatentTables } from "../../shared/stores/latent_tables.ts";
 import { storeOpened, storeTable } from "../../shared/stores/tables.ts";
-import { needs } from "./needs.ts";
-import { startPresence } from "./presence_part.ts";
+import { needs, type StoresScope } from "./needs.ts";
+import { RemotePages } from "./presence/remote_pages.ts";
+import { Roster } from "./presence/roster.ts";
+import { type NodePresence, PresenceTopic } from "./presence/topic.ts";
+import { Tracker } from "./presence/tracker.ts";
 import { RestoreGate } from "./table/restore_gate.ts";
 import { OpenedSchemas } from "./routes/opened_schemas.ts";
 import { storeRoutes } from "./routes/routes.ts";
@@ -29,6 +41,8 @@ import { TableStore } from "./table/table_store.ts";
 import { limitTombstones } from "./table/tombstone_limit.ts";
 import { UnreadableValues } from "./table/unreadable_values.ts";
 import { guardOnceUsed } from "../../shared/node/owner_guard.ts";
+
+const rules = { tier: oneOf(["primary", "latent"]), bound: option.boolean };
 
 /** How often a watch checks for the engine that replaces a stopped one, in ms. */
 const pollIntervalMs = 100;
@@ -104,4 +118,67 @@ async function nextEngine(
     if (engines.size > 0) break;
   }
   return isWanted();
+}
+
+/** The options of either tier. */
+interface AnyStoreOptions {
+  readonly tier?: unknown;
+  readonly bound?: unknown;
+}
+
+/** Checks the arguments with which a store is opened. @throws `invalid_argument`. */
+function checkStoreArguments(schema: Schema<unknown, unknown>, options: StoreOptions): void {
+  if (schema?.["~standard"] === undefined) {
+    throw invalidOption("node.store", "the second argument must be the schema of the values");
+  }
+  validateStrictly<AnyStoreOptions>("node.store", options, rules);
+  if ((options as AnyStoreOptions).bound && options.tier !== "latent") {
+    const problem = '"bound" needs { tier: "latent" }; to expire a key, write it with a ttl';
+    throw invalidOption("node.store", problem);
+  }
+}
+
+/** Implements `node.presence`. Nothing starts before its first call. */
+function startPresence(scope: StoresScope): NonNullable<SharedStores["presence"]> {
+  let node: NodePresence | undefined;
+  return (owner, topic, schema) => {
+    node ??= startNodePresence(scope, owner.spores(), owner.id);
+    return new PresenceTopic(node, topic, schema);
+  };
+}
+
+function startNodePresence(scope: StoresScope, first: Spores, self: string): NodePresence {
+  const { host, own, needs, closing } = scope;
+  let current = first;
+  const spores = (): Spores => current;
+  const roster = new Roster();
+  const tracker = own(new Tracker(host, spores, self, roster));
+  // A forced reload replaces the table.
+  own(needs.spores.each((next) => {
+    current = next;
+    tracker.republish();
+  }));
+  // The links are still open then.
+  own(onAbort(closing, () => tracker[Symbol.dispose]()));
+  scope.contribute(
+    healthSources,
+    () =>
+      tracker.failure === undefined
+        ? { status: "healthy" }
+        : { status: "degraded", reason: `cannot publish presence: ${textOf(tracker.failure)}` },
+  );
+  const stateOf = (node: string) => memberState(needs.states, node);
+  let others: RemotePages | undefined;
+  return {
+    host,
+    tracker,
+    roster,
+    closed: closing,
+    async followOthers() {
+      await current.catchingUp();
+      if (!closing.aborted) {
+        others ??= own(new RemotePages({ host, spores, self, roster, stateOf }));
+      }
+    },
+  };
 }

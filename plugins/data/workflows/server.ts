@@ -5,6 +5,7 @@ import {
   type Coordination,
   healthSources,
   holders,
+  mebibyte,
   metricFamilies,
   RateLimitedLogger,
   type Workflows,
@@ -16,7 +17,6 @@ import { LongPolls } from "../shards/engines/long_polls.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import type { WorkflowsScope } from "./needs.ts";
 import { Connection } from "./requests/connection.ts";
-import { runCacheBytes } from "./host/run_cache_size.ts";
 import { WorkflowHost } from "./host/workflow_host.ts";
 import { workflowRoutes } from "./admin/routes.ts";
 import { wrapGlobals } from "./run/body_globals.ts";
@@ -28,6 +28,10 @@ import { ClusterClock, withAgreedTime } from "../../shared/node/cluster_clock.ts
 import { TimeSlicer } from "../../shared/node/time_slicer.ts";
 import { workflowsSource } from "./admin/application.ts";
 import { ReloadGates } from "../../shared/node/reload_gate.ts";
+
+const maxShardBytes = 16 * mebibyte;
+/** The share of the limit that the caches take if the node leads every shard. */
+const limitShare = 1 / 8;
 
 /** Registers routes, metrics and health. The globals are wrapped only once a workflow is hosted. */
 export function startServer(
@@ -88,4 +92,9 @@ export function startServer(
       return hosting.host(definition, body as never, options);
     },
   };
+}
+
+/** Returns the size of one shard's cache on a node that hosts this many shards, in bytes. */
+function runCacheBytes(shards: number, memoryLimitBytes: number = Infinity): number {
+  return Math.min(maxShardBytes, limitShare * memoryLimitBytes / shards);
 }

@@ -24,6 +24,7 @@ import {
   metricsSources,
   MycnetError,
   nodeControl,
+  type NodeHealth,
   parseHostPort,
   type Plugin,
   privatePaths,
@@ -34,7 +35,9 @@ import { notAllowed, problem, problemOf, problemResponse } from "../../shared/ht
 import { AdminServer, tokenCheck } from "../../shared/http/server.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { healthFamilies } from "./health_families.ts";
+import { refusesWrites } from "../../shared/node/outage.ts";
+
+const levels = { healthy: 0, degraded: 1, unhealthy: 2 };
 
 // Import single files: the admin plugin as a whole would load its router even when it is off.
 
@@ -194,4 +197,29 @@ function ownPort(page: Page, check: TokenCheck): (request: Request) => Promise<R
     return page(request);
   };
   return (request) => Promise.try(answer, request).catch((it) => problemResponse(problemOf(it)));
+}
+
+/** Returns the metrics of one reading of health, so that they agree with each other. */
+function healthFamilies(node_id: string, { status, reports }: NodeHealth): MetricFamily[] {
+  return [{
+    name: "mycnet_node_health",
+    help: "This node's health: 0 healthy, 1 degraded, 2 unhealthy.",
+    type: "gauge",
+    read: () => [{ labels: { node_id }, value: levels[status] }],
+  }, {
+    name: "mycnet_health_check",
+    help: "The health that each plugin reports: 0 healthy, 1 degraded, 2 unhealthy.",
+    type: "gauge",
+    read: () =>
+      Object.entries(reports).map(([check, report]) => ({
+        labels: { node_id, check },
+        value: levels[report.status],
+      })),
+  }, {
+    name: "mycnet_writes_refused",
+    help: "1 while this node finds that the cluster refuses writes, as without a quorum or disk.",
+    type: "gauge",
+    read:
+      () => [{ labels: { node_id }, value: Number(Object.values(reports).some(refusesWrites)) }],
+  }];
 }

@@ -6,6 +6,7 @@ import {
   type NodeControl,
   RateLimitedLogger,
   requestIdHeader,
+  type ServiceDescription,
 } from "../../../../core/mod.ts";
 import { requestError } from "../../../shared/http/body.ts";
 import { isInternal, json, problemOf, problemResponse } from "../../../shared/http/problem.ts";
@@ -18,7 +19,11 @@ import { isHandshake } from "../socket/messages.ts";
 import { Sockets } from "../socket/sockets.ts";
 import type { Access, Peer } from "./access.ts";
 import { preflight, withCorsHeaders } from "./cross_origin.ts";
-import { publicOpenApi } from "./openapi.ts";
+import { covers } from "../../../shared/calls/closed_names.ts";
+import { OpenApiDocument } from "../../../shared/http/openapi_document.ts";
+import { addService } from "../../../shared/http/openapi_services.ts";
+import { httpMethodsOf } from "../http/transport_check.ts";
+import type { Config } from "./config.ts";
 
 /** The dependencies of {@linkcode Requests}. */
 interface RequestsDependencies {
@@ -108,4 +113,29 @@ export class Requests {
   #count(status: number): void {
     this.counts.set(status, (this.counts.get(status) ?? 0) + 1);
   }
+}
+
+/** Returns the OpenAPI document for one client, of the methods that it may call. */
+function publicOpenApi(config: Config, services: readonly ServiceDescription[]): object {
+  const schemes = securitySchemesOf(config);
+  const credentials = Object.keys(schemes).map((name) => ({ [name]: [] }));
+  const document = new OpenApiDocument();
+  for (const service of services) {
+    addService(document, service, {
+      httpMethodsOf: (method) => httpMethodsOf(method, service.session === true),
+      securityOf: (method) =>
+        covers(config.anonymous, service.name, method) ? [{}, ...credentials] : credentials,
+    });
+  }
+  return document.complete({ title: "mycnet gateway", version: "1" }, schemes);
+}
+
+/** The gateway cannot know which header or cookie an application's own authenticator reads. */
+function securitySchemesOf({ tokens, jwt }: Config): Record<string, object> {
+  const bearer = { type: "http", scheme: "bearer" };
+  return {
+    ...(Object.keys(tokens).length > 0 && { token: bearer }),
+    ...(jwt &&
+      { jwt: { ...bearer, bearerFormat: "JWT", description: `Issued by ${jwt.issuer}.` } }),
+  };
 }

@@ -9,16 +9,19 @@ import { z } from "zod";
 import {
   type AddedJob,
   anySignal,
+  approximateSchema,
   type CallContext,
   CallError,
   codeOf,
   currentRequestId,
   defineService,
+  type DocumentedMethods,
   inputError,
   parseValue,
   type QueueClient,
   type QueueDefinition,
   type ReadinessProbe,
+  type ServiceDefinition,
   type Services,
   textOf,
   type UntypedAuthorize,
@@ -32,7 +35,7 @@ import type { AddAnswer } from "../state/adding.ts";
 import { jobLabel } from "../state/place.ts";
 import { arrivalMs, jobStates, noSuchJob } from "../requests/wire.ts";
 import { parseResult } from "./client.ts";
-import { withJobSchemas } from "./documented_methods.ts";
+import { valueSchema, withFields, withInput } from "../../shared/documented_schemas.ts";
 import { findJob } from "./watch.ts";
 
 /** The longest time for which a call of `result` waits before it answers `pending`, in ms. */
@@ -283,4 +286,23 @@ function rethrowToCaller(error: unknown): never {
   const isCallersFault = code === "invalid_argument" || code === "too_large" ||
     code === "not_found";
   throw isCallersFault ? new CallError(code, textOf(error)) : error;
+}
+
+/** Returns a queue's service with the schemas that gateways publish for it. */
+function withJobSchemas<D extends ServiceDefinition>(
+  service: D,
+  { queue }: QueueDefinition,
+): D {
+  const { add, result, watch } = service.methods;
+  const job = withFields(approximateSchema(result.input, "input"), { id: { type: "string" } });
+  const outcome = { result: valueSchema(queue.output, "output") };
+  const documented: DocumentedMethods = {
+    add: { input: withInput(approximateSchema(add.input, "input"), "input", queue.input) },
+    result: { input: job, output: withFields(approximateSchema(result.output, "output"), outcome) },
+    watch: {
+      input: job,
+      streamItem: withFields(approximateSchema(watch.stream, "output"), outcome),
+    },
+  };
+  return { ...service, documented };
 }

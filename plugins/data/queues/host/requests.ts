@@ -5,7 +5,7 @@
  * the call's context, the result is stored too, and a retry of the call does not run again. A read
  * starts with `hosted.catchUp`, so that it sees the jobs of committed transactions.
  */
-import { CallError, type SessionCallContext } from "../../../../core/mod.ts";
+import { type AddedJob, CallError, type SessionCallContext } from "../../../../core/mod.ts";
 import type { NewJob } from "../../shared/jobs.ts";
 import { addJob, needsRoom } from "../state/adding.ts";
 import { changePage, destroyPage, formatCursor, parseCursor } from "../state/bulk.ts";
@@ -15,7 +15,6 @@ import { outboxOf } from "../state/watchers.ts";
 import type { Queue } from "../state/queue.ts";
 import { messageBytes, noSuchJob, queueFull, type Requests } from "../requests/wire.ts";
 import { type HostedQueue, offerSettings } from "./hosted_queue.ts";
-import { submitJob } from "./submit.ts";
 
 type Handlers = {
   readonly [K in Exclude<keyof Requests, "queues">]: (
@@ -178,4 +177,26 @@ function requireJob(hosted: HostedQueue, id: string): Job {
   const job = hosted.catchUp().get(id);
   if (job === undefined) throw noSuchJob(hosted.name, id, { arrivalMs: hosted.arrivalMsOf(id) });
   return job;
+}
+
+/** Adds an operator's job with the version of the queue's workers, and changes no settings. */
+function submitJob(
+  hosted: HostedQueue,
+  job: Omit<NewJob, "version">,
+  context: SessionCallContext,
+): AddedJob {
+  const stored = hosted.catchUp().meta.settings.version;
+  // Just after a rollback, no worker could read a job of the stored version.
+  const version = Math.min(stored, hosted.workers.highestVersion ?? stored);
+  if (version === 0) {
+    throw new CallError("not_found", `the queue "${hosted.name}" has no stored settings`, {
+      remedy: "Start one of its workers first.",
+    });
+  }
+  const added = hosted.step(({ queue, time }) => {
+    const fits = queue.room > 0 || !needsRoom(queue, job, time);
+    return fits ? addJob(queue, { ...job, version }, time) : null;
+  }, context);
+  if (added === null) throw queueFull(hosted.name);
+  return added;
 }

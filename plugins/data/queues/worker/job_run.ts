@@ -36,6 +36,7 @@ import {
   requestFields,
   retryLaterOf,
   type Span,
+  textOf,
 } from "../../../../core/mod.ts";
 import { asStoredWork } from "../../../shared/calls/stored_work.ts";
 import { hasUnknownOutcome, isUnfinishedCall } from "../../../shared/calls/unknown_outcome.ts";
@@ -44,8 +45,9 @@ import { shortageDelayMs } from "../../../shared/node/memory_shortage.ts";
 import { encodeValue } from "../../shared/jobs.ts";
 import { parseTraceparent, type Tracing } from "../../../shared/calls/tracing.ts";
 import { newerVersionReason, type Outcome, unstarted } from "../state/outcome.ts";
-import { describeThrown } from "./thrown.ts";
-import type { Assignment } from "../requests/wire.ts";
+import { shorten } from "@mycnet/protocols/text";
+import type { FailureRecord } from "../state/jobs.ts";
+import { type Assignment, failureLimits } from "../requests/wire.ts";
 
 /** How long an aborted handler gets to end before its attempt is reported without it, in ms. */
 export const abortGraceMs = 1000;
@@ -294,4 +296,46 @@ export class JobRun {
  */
 function asUncertain(outcome: Outcome): Outcome {
   return outcome.kind === "released" ? { kind: "released", isUncertain: true } : outcome;
+}
+
+/** Returns the message of an error, those of its causes, and their stacks. */
+function describeThrown(error: unknown): Pick<FailureRecord, "reason" | "causes" | "stack"> {
+  const causes = causesOf(error);
+  const stacks = [error, ...causes].map((it) => partsOf(it, "stack").stack).filter((it) =>
+    typeof it === "string"
+  );
+  const stackLength = Math.floor(failureLimits.stackLength / Math.max(1, stacks.length));
+  const stack = stacks.map((it, at) => shortStack(at === 0 ? it : `Caused by: ${it}`, stackLength));
+  return {
+    reason: shorten(textOf(error), failureLimits.reasonLength),
+    causes: causes.length === 0 ? undefined : causes.map(causeText),
+    stack: stacks.length === 0 ? undefined : stack.join("\n"),
+  };
+}
+
+/** Follows `cause`, and the `errors` of an `AggregateError`, the nearest first. */
+function causesOf(error: unknown): unknown[] {
+  const found = new Set([error]);
+  for (const it of found) {
+    const { cause, errors } = partsOf(it, "cause", "errors");
+    const listed = Array.isArray(errors) ? errors.slice(0, failureLimits.causes) : [];
+    for (const inner of [cause, ...listed]) {
+      if (inner !== undefined && found.size <= failureLimits.causes) found.add(inner);
+    }
+  }
+  return [...found].slice(1);
+}
+
+function causeText(cause: unknown): string {
+  const { name } = partsOf(cause, "name");
+  const prefix = typeof name === "string" && name !== "Error" ? `${name}: ` : "";
+  return shorten(prefix + textOf(cause), failureLimits.causeLength);
+}
+
+/** Shortens the message first, so that a long one leaves room for the frames. */
+function shortStack(stack: string, length: number): string {
+  const framesAt = stack.search(/\n\s+at /);
+  if (framesAt < 0) return shorten(stack, length - 1);
+  const message = shorten(stack.slice(0, framesAt), failureLimits.causeLength);
+  return shorten(message + stack.slice(framesAt), length - 1);
 }

@@ -1,6 +1,7 @@
 /** Implements the history API of programs: `history`, `undo`, `revert` and `follow`. */
 import {
   type ChangeHandler,
+  type HistoryEntry,
   type Host,
   invalidOption,
   option,
@@ -17,10 +18,13 @@ import {
 import { runUndo } from "../../../shared/views/undo_views.ts";
 import { defaultTimeoutMs } from "../../shards/requests/client.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
-import { historyEntryOf } from "./entries.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { entryOf, listedState } from "../requests/listing.ts";
+import { inVersion } from "../requests/state_conversion.ts";
+import type { SessionShards, VersionedState } from "../requests/states.ts";
 import { Follower } from "./follower.ts";
 import { shardOfValidKey, undoSome } from "./operations.ts";
-import type { HistoryShards } from "./requests.ts";
+import type { HistoryShards, RecordedChange } from "./requests.ts";
 import { decodeChange, endPosition } from "./rows.ts";
 import type { HistoryScope } from "./scope.ts";
 import { checkConsumer, registerConsumer } from "./consumers.ts";
@@ -89,4 +93,44 @@ function historyOf(
       await shards.ask(shardOfValidKey(shards, key), "revert", input);
     },
   };
+}
+
+/** A decoded state, with its version if that is still an older one. */
+interface ReadState {
+  readonly state: unknown;
+  readonly unconverted?: number;
+}
+
+/**
+ * Returns an entry with migrated states. If `migrate` fails, the entry has the stored state
+ * instead.
+ */
+async function historyEntryOf(
+  hosts: SessionShards,
+  definition: SessionDefinition,
+  change: RecordedChange,
+): Promise<HistoryEntry<unknown>> {
+  const { key, position, time, cause } = change;
+  const before = await readState(hosts, definition, key, change.before);
+  const after = await readState(hosts, definition, key, change.after);
+  const entry = { position, time: new Date(time), cause, before: before.state, after: after.state };
+  if (before.unconverted === undefined && after.unconverted === undefined) return entry;
+  return { ...entry, unconverted: { before: before.unconverted, after: after.unconverted } };
+}
+
+async function readState(
+  hosts: SessionShards,
+  definition: SessionDefinition,
+  key: string,
+  stored: VersionedState | undefined,
+): Promise<ReadState> {
+  if (stored === undefined) return { state: undefined };
+  const listed = listedState(key, stored.stateVersion, stored.state);
+  const failures: Error[] = [];
+  const version = definition.session.stateVersion ?? 1;
+  const [converted] = await inVersion(hosts, version, [listed], (_, it) => failures.push(it));
+  if (failures.length > 0) {
+    return { state: decodeState(stored.state), unconverted: stored.stateVersion };
+  }
+  return { state: entryOf(definition, converted).state };
 }

@@ -2,7 +2,7 @@
  * The code of a session type as the shard runtime sees it. For each term, in which this node is a
  * shard's primary, a `SessionRunner` joins the calls, reads, timers and expiry of that shard.
  */
-import { idempotencyRow, type SessionRecord } from "@mycnet/protocols/sessions";
+import { idempotencyRow, recordRow, type SessionRecord } from "@mycnet/protocols/sessions";
 import { inCleanContext, type SessionCall, type SessionCallContext } from "../../../../core/mod.ts";
 import { Calls } from "../calls/calls.ts";
 import { getAtOnce, readCopy } from "../calls/copy_reads.ts";
@@ -13,7 +13,7 @@ import { ShardExpiry } from "../expiry/shard_expiry.ts";
 import type { SessionMethod, SessionType } from "../handlers/session_type.ts";
 import { cannotMigrate } from "../requests/state_conversion.ts";
 import type { SessionShards } from "../requests/states.ts";
-import { recordNotices } from "../tables/record_notices.ts";
+import { ChangeNotices } from "../../shards/term/change_notices.ts";
 import { Scheduler, type SchedulerDependencies } from "../timers/scheduler.ts";
 import type { CallRunner, Primary, PrimaryBase, TypeCode } from "../../shards/primary/primary.ts";
 import type { DamagedRows, RepairSteps } from "../../shards/repair/damaged_rows.ts";
@@ -151,4 +151,28 @@ function orderedMethod(
 ): SessionMethod | undefined {
   const method = type.methods.get(name);
   return method?.readOnly || transaction !== undefined ? undefined : method;
+}
+
+/** Returns the function that watches a key. Commits are observed only from its first call on. */
+function recordNotices(
+  { type, term }: PrimaryBase,
+): (key: string) => AsyncIterable<unknown> {
+  let notices: ChangeNotices | undefined;
+  const start = (): ChangeNotices => {
+    const started = new ChangeNotices(type.host);
+    term.add({
+      committed(rows) {
+        for (const row of rows) started.notify(row.key);
+      },
+      // A restore replaces rows without calling `committed`.
+      resume: () => started.notifyAll(),
+    });
+    const close = (): void => started.close(term.notOwner(true));
+    term.primary.signal.addEventListener("abort", close, { once: true });
+    return started;
+  };
+  return (key) => {
+    notices ??= start();
+    return notices.open(recordRow(key));
+  };
 }

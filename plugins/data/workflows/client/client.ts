@@ -7,8 +7,11 @@
  */
 import { decode } from "@mycnet/protocols/codec";
 import {
+  abortedError,
+  anySignal,
   CallError,
   currentCall,
+  hasTrait,
   integerIn,
   invalidOption,
   MycnetError,
@@ -30,13 +33,21 @@ import { isInProgress } from "../requests/bulk_wire.ts";
 import type { Connection } from "../requests/connection.ts";
 import { fieldMetadata } from "../requests/sent_fields.ts";
 import { infoOf, summaryOf } from "../requests/views.ts";
-import type { ReplyAnswer, Requests, SignalRequest } from "../requests/wire.ts";
+import {
+  longPollMs,
+  type ReplyAnswer,
+  type Requests,
+  type SignalRequest,
+} from "../requests/wire.ts";
 import { fromEncodedRun } from "../state/encoded_run.ts";
 import { isFinished, runLabel, runStates, type StepRecord, type Target } from "../state/records.ts";
 import { restoredError, startRule } from "../state/values.ts";
 import { changeRuns } from "./bulk.ts";
-import { longPoll } from "./long_poll.ts";
 import { outlastMove } from "./newer_host.ts";
+
+const retryMs = 250;
+/** Leaves the host time to answer after its own limit. */
+const requestTimeoutMs = 1.5 * longPollMs;
 
 type RunOutcome = ReturnType<Requests["wait"]>;
 type WaitOptions = NonNullable<Parameters<RunClient["result"]>[0]>;
@@ -287,4 +298,31 @@ export function runError({ name, id }: Target, { state, reason, error }: RunOutc
 function resultOf(run: Target, answer: RunOutcome): unknown {
   if (answer.state !== "completed") throw runError(run, answer);
   return answer.value && decode(answer.value);
+}
+
+/**
+ * Calls `poll` until it returns a value, and retries transient errors. Returns undefined at the
+ * timeout.
+ */
+async function longPoll<T>(
+  { host, signal: stopped }: Connection,
+  timeoutMs: number,
+  signal: AbortSignal | undefined,
+  poll: (options: SessionCallOptions) => Promise<T | undefined>,
+): Promise<T | undefined> {
+  const untilMs = host.now() + Math.min(timeoutMs, currentCall()?.deadline() ?? Infinity);
+  while (host.now() < untilMs) {
+    try {
+      const timeout = Math.max(1, Math.min(untilMs - host.now(), requestTimeoutMs));
+      const answer = await poll({ timeout, signal });
+      if (answer !== undefined) return answer;
+    } catch (error) {
+      if (!signal?.aborted && !hasTrait(error, "transient", "answer_gone")) throw error;
+      const waitMs = Math.max(0, Math.min(retryMs, untilMs - host.now()));
+      await host.sleep(waitMs, anySignal(signal, stopped)).catch(() => {});
+    }
+    if (signal?.aborted) throw abortedError(signal);
+    if (stopped.aborted) throw new MycnetError("closed", "this node is stopping");
+  }
+  return undefined;
 }

@@ -6,18 +6,24 @@ import { decode } from "@mycnet/protocols/codec";
 import { requestIdOf } from "../../../../core/mod.ts";
 import type { RunBatch } from "../../shared/run_messages.ts";
 import { headerOf } from "../requests/views.ts";
-import type { Requests } from "../requests/wire.ts";
+import { longPollMs, type Requests } from "../requests/wire.ts";
 import { toEncodedRun } from "../state/encoded_run.ts";
-import type { StepRecord } from "../state/records.ts";
+import { isFinished, type RunRecord, type StepRecord } from "../state/records.ts";
 import { anyShardKey, isHistoryKey } from "../state/shard_keys.ts";
 import { noCounts, stepBytes } from "../state/store.ts";
 import { hashOf } from "../state/values.ts";
 import { changePage, deleteRun } from "./bulk.ts";
-import { authorizeCall, authorizeMessage, authorizeMethod, requireRun, senderOf } from "./call.ts";
+import {
+  authorizeCall,
+  authorizeMessage,
+  authorizeMethod,
+  type Call,
+  requireRun,
+  senderOf,
+} from "./call.ts";
 import { childEnded, startChild } from "./children.ts";
 import { cancelRun, type ControlCall, forceCancelRun, retryRun, skipRun } from "./control.ts";
 import type { Deliveries } from "./deliveries.ts";
-import { awaitOutcome } from "./outcomes.ts";
 import type { ShardRuns } from "./shard_runs.ts";
 import { awaitReply, sendSignal } from "./signals.ts";
 import { checkSameInput, newRun, startRun } from "./starts.ts";
@@ -193,3 +199,33 @@ export const requests: Handlers = {
     return { counts: { ...meta.counts }, versions: { ...meta.versions }, bound: meta.number };
   },
 };
+
+/** Returns a run's state once it has finished or is stuck, or after `longPollMs`. */
+async function awaitOutcome(
+  call: Call,
+  found: RunRecord,
+): Promise<ReturnType<Requests["wait"]>> {
+  let run = found;
+  if (!isFinished(found) && found.state !== "stuck") {
+    const stopped = await untilStopped(call);
+    run = stopped ?? requireRun(call);
+  }
+  const { state, reason, ending } = run;
+  return { state, reason, value: ending?.value, error: ending?.error };
+}
+
+/** Returns the run once it has finished or is stuck, or undefined after `longPollMs`. */
+async function untilStopped(
+  { runs, longPolls, context, id }: Call,
+): Promise<RunRecord | undefined> {
+  const { promise, resolve } = Promise.withResolvers<RunRecord | undefined>();
+  const waiters = runs.waiters.get(id) ?? new Set();
+  waiters.add(resolve);
+  runs.waiters.set(id, waiters);
+  using _hold = longPolls.hold(context, longPollMs, () => resolve(undefined));
+  const run = await promise;
+  waiters.delete(resolve);
+  if (waiters.size === 0) runs.waiters.delete(id);
+  runs.shard.signal.throwIfAborted();
+  return run;
+}

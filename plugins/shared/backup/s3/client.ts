@@ -5,6 +5,7 @@ import {
   backOff,
   type Host,
   MycnetError,
+  raceTimeout,
   readTextStream,
   type S3CredentialProvider,
   textOf,
@@ -18,8 +19,11 @@ import { type Credentials, readCredentials } from "./credentials.ts";
 import { type Endpoint, requestUrl, resolveEndpoint } from "./endpoint.ts";
 import { checkStore, isTransient, refusalError } from "./errors.ts";
 import { formatS3Url, type S3Location } from "./location.ts";
-import { providedCredentials } from "./provided_credentials.ts";
 import { xmlElements } from "./xml.ts";
+
+/** Keys are renewed this long before they expire, in ms. */
+const renewalMs = 5 * 60_000;
+const timeoutMs = 20_000;
 
 const maxAttempts = 6;
 const backoff = { initial: 500, cap: 8000, least: 0.5 };
@@ -219,4 +223,38 @@ async function textIn({ body }: Response): Promise<string> {
     maxBytes: maxAnswerBytes,
     lossy: true,
   });
+}
+
+/** Returns a function that caches a provider's keys. It throws `unavailable` or `config_invalid`. */
+function providedCredentials(
+  host: Host,
+  provider: S3CredentialProvider,
+): () => Promise<Credentials> {
+  let cached: Credentials | undefined;
+  let renewAt = 0;
+  return async () => {
+    if (cached !== undefined && host.wallTime() < renewAt) return cached;
+    const provided = await raceTimeout(host, timeoutMs, Promise.try(provider), () => {
+      throw new Error(`no answer within ${timeoutMs} ms`);
+    }).catch((cause) => {
+      const message = `the provider of S3 credentials has failed: ${textOf(cause)}`;
+      throw new MycnetError("unavailable", message, { cause, remedy: "Check its source of keys." });
+    });
+    cached = {
+      accessKeyId: checked("accessKeyId", provided?.accessKeyId),
+      secretAccessKey: checked("secretAccessKey", provided.secretAccessKey),
+      sessionToken: provided.sessionToken
+        ? checked("sessionToken", provided.sessionToken)
+        : undefined,
+    };
+    renewAt = Number(provided.expiration ?? 0) - renewalMs;
+    return cached;
+  };
+}
+
+/** The error for an invalid header would quote the key. */
+function checked(field: string, value: unknown): string {
+  if (typeof value === "string" && /^[ -~]+$/.test(value)) return value;
+  const message = `the provider of S3 credentials must return ${field} as one line of ASCII`;
+  throw new MycnetError("config_invalid", message, { remedy: "" });
 }
