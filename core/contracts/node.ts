@@ -180,7 +180,9 @@ export interface NodeReport {
     | readonly {
       /** The method, as `service/method`. */
       readonly name: string;
-      /** The number of calls. */
+      /** The number of calls that are queued or running. */
+      readonly active: number;
+      /** The number of calls that have ended. */
       readonly calls: number;
       /** How many have thrown, timed out or lacked something. */
       readonly failures: number;

@@ -91,8 +91,12 @@ export interface NewJob {
   readonly trace?: string | undefined;
   /** The gateway's request that has added it. */
   readonly requestId?: string | undefined;
-  /** Digests of the gateway client that has chosen its id, and of that call. */
-  readonly origin?: { readonly client: string; readonly call?: string | undefined } | undefined;
+  /** Digests of the gateway client that has chosen its id, of that call, and of what it has sent. */
+  readonly origin?: {
+    readonly client: string;
+    readonly call?: string | undefined;
+    readonly input?: string | undefined;
+  } | undefined;
   readonly replace?: true | undefined;
   readonly watch?: Watch | undefined;
 }

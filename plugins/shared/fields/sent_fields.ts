@@ -12,6 +12,7 @@ import { Buffer } from "node:buffer";
 import { type AnySchema, isPlain, parseValue, type SchemaResult } from "../../../core/mod.ts";
 import type { Eventual } from "../records/eventual.ts";
 import { parseKnown } from "../records/known_fields.ts";
+import { mayHaveDefaults } from "../records/state_defaults.ts";
 import { counterparts, type FieldPath, itemsOf, preferComplete, retiredIn } from "./gaps.ts";
 import { shapeOf } from "./record_fields.ts";
 import type { Shape, Variant } from "./shape.ts";
@@ -42,7 +43,7 @@ export interface FieldReader {
 type Visitor = (parents: FieldPath, name: string, isDeclared: boolean) => void;
 
 /**
- * Returns the fields to store with a value, or undefined if its schema declares none of them.
+ * Returns the fields to store with a value, or undefined if a reader need not know them.
  * @param stored the value as it is stored, if that is its parsed form.
  */
 export function sentFieldsOf(
@@ -64,7 +65,8 @@ export function sentFieldsOf(
   }
   // A union may declare a name in one item and drop it in another. The sender's own code must run it.
   for (const label of dropped) declared.delete(label);
-  return joinLabels(declared);
+  // An empty list still tells a strict reader to ignore the defaults that are stored with the value.
+  return joinLabels(declared) ?? (mayHaveDefaults(schema) ? "" : undefined);
 }
 
 /** Returns the fields of two values together. */

@@ -45,3 +45,15 @@ for (const tier of ["primary", "latent"] as const) {
     }
   });
 }
+
+scenario("a store refuses an object that no member of its union accepts", once, async (sim) => {
+  const fixed = z.object({ kind: z.literal("fixed"), limit: z.int() });
+  const burst = z.object({ kind: z.literal("burst"), limit: z.int(), burst: z.int() });
+  const { value: node } = await sim.node("a", start);
+  for (const schema of [z.union([fixed, burst]), z.discriminatedUnion("kind", [fixed, burst])]) {
+    for (const value of [{ kind: "fixed", limit: "10" }, {}, { kind: "Fixed" }]) {
+      await node.store("limits", z.any()).set("api", value);
+      await assert.rejects(node.store("limits", schema).get("api"), { code: "corrupted" });
+    }
+  }
+});

@@ -57,6 +57,33 @@ extendedScenario("a deploy stops at code that hangs", once, async (sim) => {
   assert.deepEqual(starts(), [2, 1]);
 });
 
+extendedScenario("code whose failures are quicker than its successes passes", once, async (sim) => {
+  const { value: hub } = await startSupervised(sim, "hub", "sclerotia");
+  const only = ["w1", "w2"];
+  let calls = 0;
+  const origin = async () => void await (calls++ % 10 === 0 ? throws() : sim.run(30_000));
+  for (const id of only) {
+    await startSupervised(sim, id, "rhizomorph", (node) => void node.serve(edge, { origin }));
+  }
+  setInterval(() => hub.client(edge).origin(undefined, { timeout: "2m" }).catch(() => {}), 250);
+  await sim.run(60_000);
+  assert.deepEqual((await hub.cluster.rollingRestart({ only })).restarted, only);
+});
+
+scenario("a sole server answers a short keyed call while it waits", once, async (sim) => {
+  const { value: hub } = await startSupervised(sim, "hub", "sclerotia");
+  const durations = [40_000, 1];
+  const origin = () => sim.run(durations.shift()!);
+  await startSupervised(sim, "w1", "rhizomorph", (node) => void node.serve(edge, { origin }));
+  await sim.run(5000);
+  const long = hub.client(edge).origin(undefined, { timeout: "50s" });
+  await sim.run(1000);
+  const restart = hub.cluster.rollingRestart({ only: ["w1"] });
+  await sim.run(3000);
+  await hub.client(edge).origin(undefined, { idempotencyKey: "payment-1" });
+  await Promise.all([long, restart]);
+});
+
 extendedScenario("a sole server is compared with its own past", once, async (sim) => {
   const { deploy, workers: [worker] } = await start(sim, ["w1"]);
   await assert.rejects(deploy(throws), { code: "aborted" });

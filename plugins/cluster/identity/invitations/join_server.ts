@@ -5,6 +5,7 @@
  * those that make the least progress are evicted (plugins/shared/network/listening.ts). Certificates are
  * signed one at a time.
  */
+import { shorten } from "@mycnet/protocols/text";
 import {
   admit,
   encodeJoin,
@@ -141,7 +142,7 @@ export class JoinServer implements Disposable {
       grant = { ...await this.#grant(request, challenge, remoteAddress), seen: from };
     } catch (error) {
       const { remedy } = partsOf(error, "remedy");
-      const message = textOf(error).slice(0, joinLimits.messageLength);
+      const message = shorten(textOf(error), joinLimits.messageLength);
       this.#log.say("warn", "Join request rejected", {
         from: remoteAddress,
         as: request.id,
@@ -150,7 +151,7 @@ export class JoinServer implements Disposable {
       return await talk.send(encodeJoin({
         refused: codeOf(error) ?? "internal",
         message,
-        remedy: typeof remedy === "string" ? remedy.slice(0, joinLimits.messageLength) : "",
+        remedy: typeof remedy === "string" ? shorten(remedy, joinLimits.messageLength) : "",
       }));
     }
     await talk.send(encodeJoin(grant));

@@ -83,11 +83,15 @@ export class HandlingWaiters {
 
   #error(code: ErrorCode, why: string): CallError {
     const node = this.#node;
-    return new CallError(code, `node "${node}" has not handled the guaranteed message: ${why}`, {
-      mayHaveRun: true,
-      node,
-      remedy: "This node is ephemeral, so the message may be lost, or handled later. Send it " +
-        "again if its handler tolerates that, or add a job instead.",
-    });
+    return new CallError(
+      code,
+      `node "${node}" has not acknowledged the guaranteed message: ${why}`,
+      {
+        mayHaveRun: true,
+        node,
+        remedy: "This node is ephemeral, so the message may be lost, or handled later. Send it " +
+          "again if its handler tolerates that, or add a job instead.",
+      },
+    );
   }
 }

@@ -4,6 +4,7 @@
  * A node that serves an earlier definition counts as a caller of all its methods. A node that only
  * calls publishes no schemas, so it compares them itself, and lists the broken calls in its record.
  */
+import { shorten } from "@mycnet/protocols/text";
 import { isDeepStrictEqual } from "node:util";
 import type { MethodDescription, ServiceDescription } from "../../../../core/mod.ts";
 import {
@@ -63,7 +64,7 @@ export class MethodDeployCheck {
         const hosted = version > leastVersion && hostedMethod(offer, method);
         const change = hosted && fields!.compare(hosted).breakingChange;
         if (!change) continue;
-        const reason = `${method} ${change}`.slice(0, maxReason);
+        const reason = shorten(`${method} ${change}`, maxReason);
         found.getOrInsert(`${service}/${version}`, { service, version, reason });
       }
     }

@@ -10,6 +10,7 @@
  * The first check runs at once, and the service is not ready until one has passed. Earlier failures
  * are part of starting, and do not count against its later health.
  */
+import { shorten } from "@mycnet/protocols/text";
 import { type HealthLimits, HealthTracker } from "@mycnet/protocols/health";
 import {
   abortSafely,
@@ -128,7 +129,7 @@ export class ServiceCheck implements Disposable {
       return this.#report(reason);
     }
     const isFirst = this.trouble === undefined;
-    this.trouble = { status: "unhealthy", reason: reason.slice(0, maxReason) };
+    this.trouble = { status: "unhealthy", reason: shorten(reason, maxReason) };
     if (isFirst) this.#deps.changed();
   }
 
@@ -137,7 +138,7 @@ export class ServiceCheck implements Disposable {
     if (status === (this.trouble?.status ?? "healthy")) return;
     this.trouble = status === "healthy"
       ? undefined
-      : { status, reason: reason?.slice(0, maxReason) };
+      : { status, reason: reason && shorten(reason, maxReason) };
     this.#deps.changed();
   }
 }

@@ -1,7 +1,5 @@
 /** Decides which incoming calls an operator's restart waits for, and which it keeps out. */
-import type { MessageFields } from "@mycnet/protocols/frame";
 import { controlMethod, type Failure, isTable, type RunningWork } from "../../../../core/mod.ts";
-import { keyedHandlerMs } from "../../../shared/calls/keyed.ts";
 import { isLongPollOf } from "../long_polls.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 import type { ServedCall } from "./served_call.ts";
@@ -22,13 +20,6 @@ export function workOf({ method: { service, name } }: ServedCall): RunningWork {
 /** True if a method's calls run a handler of the application. The runtime answers the others. */
 export function runsHandler(method: ServedMethod): boolean {
   return doesWork(method) && !isTable(method.service) && !("workflowMethods" in method.service);
-}
-
-/** Returns how long the handler of a new call may run, in ms. */
-export function handlerLimitMs(method: ServedMethod, fields: MessageFields): number {
-  const { deadlineMs = Infinity, idempotencyKey } = fields;
-  const isKeyed = idempotencyKey !== undefined && !method.isSession;
-  return isKeyed ? Math.max(deadlineMs, keyedHandlerMs) : deadlineMs;
 }
 
 /** The answer to a long call while a restart waits. Its caller tries again until its deadline. */

@@ -181,7 +181,7 @@ export class PublishedQueues {
     context: CallContext,
   ): Promise<AddedJob> {
     const job = newJob(definition, input, options, this.#connection.trace, currentRequestId());
-    const origin = originOf(job, context);
+    const origin = originOf(job, input, context);
     const [added]: AddAnswer[] = await adder.add([{ ...job, origin }], requestMs);
     if (!added.isConflict) return added;
     const message = `${jobLabel(definition.name, added.id)} was added by someone else, ` +
@@ -193,7 +193,11 @@ export class PublishedQueues {
 }
 
 /** Identifies the client and the call that add a job with an id. See state/origins.ts. */
-function originOf({ id }: NewJob, { metadata }: CallContext): NewJob["origin"] {
+function originOf(
+  { id, key }: NewJob,
+  input: unknown,
+  { metadata }: CallContext,
+): NewJob["origin"] {
   if (id === undefined || metadata.client === undefined) return undefined;
   const callId = metadata[callIdKey];
   // An anonymous client's name is its address, which may change between two attempts.
@@ -201,6 +205,7 @@ function originOf({ id }: NewJob, { metadata }: CallContext): NewJob["origin"] {
   return {
     client: shortDigest(metadata.client, claimsDigest(metadata, 0)),
     call: callId && shortDigest(caller, callId, id),
+    input: shortDigest(key ?? null, input), // The job's own has defaults, which may be random.
   };
 }
 

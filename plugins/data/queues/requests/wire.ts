@@ -241,7 +241,7 @@ function buildType(): PlacedType {
       ...optional,
       fields: z.string().max(maxSentFieldsBytes),
       requestId: token,
-      origin: z.object({ client: token, call: token.optional() }),
+      origin: z.object({ client: token, call: token.optional(), input: token.optional() }),
       delayMs: z.number(),
       dueAt: z.number(),
       replace: z.literal(true),

@@ -38,16 +38,19 @@ export function rememberOrigin(jobs: Jobs, added: NewJob, time: number): void {
   if (call !== undefined) keepUntil(jobs, call, time + callMs);
   const knownUntil = jobs.table.get<number>(`id/${id}`) ?? 0;
   if (knownUntil <= time) return;
-  const input = inputDigest(added.key, added.input);
+  const input = origin.input ?? inputDigest(added.key, added.input);
   keepUntil(jobs, `${originPrefix(id!, knownUntil)}${origin.client}/${input}`, knownUntil);
 }
 
 /** True if a client's duplicate has the id of someone else's job, with another input or key. */
 export function isConflict(jobs: Jobs, added: NewJob, earlier: Job | undefined): boolean {
   if (added.origin === undefined) return false;
-  const first = earlier === undefined ? recordedOrigin(jobs, added.id!) : originOf(jobs, earlier);
+  const recorded = recordedOrigin(jobs, added.id!);
+  const isRecorded = earlier === undefined ||
+    (recorded !== undefined && recorded.client === earlier.addedBy);
+  const first = isRecorded ? recorded : originOf(jobs, earlier);
   if (first === undefined || first.client === added.origin.client) return false;
-  return first.input !== inputDigest(added.key, added.input);
+  return first.input !== added.origin.input && first.input !== inputDigest(added.key, added.input);
 }
 
 interface FirstAdd {

@@ -550,7 +550,9 @@ export class SessionType implements ShardType {
     const schema = this.methods.get(method)!.input;
     const sent = decode(timer.input);
     const output = await validated(schema, sent, `the input of timer "${name}"`);
-    const { bytes: input } = await pinDefaults(schema, { bytes: timer.input, input: sent, output });
+    const parsed = { bytes: timer.input, input: sent, output };
+    // Each firing of a repeating timer needs defaults of its own, such as a new id.
+    const { bytes: input } = policy?.everyMs ? parsed : await pinDefaults(schema, parsed);
     const sentFields = sentFieldsOf(schema, sent);
     // With the first version and no listed fields, a stamp would tell a reader nothing.
     if (version <= 1 && sentFields === undefined) return { ...timer, input };

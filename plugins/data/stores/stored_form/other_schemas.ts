@@ -22,7 +22,7 @@ export async function readLeniently(
   // Only a successful parse could apply a conversion.
   if (convertsValues(schema)) return undefined;
   const hasRightTypes = result.issues.map(keysOf).every((path) =>
-    shapesAt(schema, path).some((it) => it.hasTypeOf(valueAt(stored, path)))
+    hasRightType(schema, stored, path)
   );
   return hasRightTypes ? { value: visibleRecord(schema, stored) } : undefined;
 }
@@ -35,6 +35,15 @@ function convertsValues(schema: AnySchema): boolean {
   } catch {
     return true;
   }
+}
+
+function hasRightType(schema: AnySchema, stored: unknown, path: readonly PropertyKey[]): boolean {
+  const shapes = shapesAt(schema, path);
+  const parents = shapesAt(schema, path.slice(0, -1)).flatMap((it) => it.variants);
+  // If no member of a union accepts an object, nothing has checked the types of its fields.
+  const isUnion = shapes.flatMap((it) => it.variants).length > 1;
+  const isTag = parents.length > 1 && parents.some((it) => it.tags.has(String(path.at(-1))));
+  return !isUnion && !isTag && shapes.some((it) => it.hasTypeOf(valueAt(stored, path)));
 }
 
 function shapesAt(schema: AnySchema, path: readonly PropertyKey[]): Shape[] {

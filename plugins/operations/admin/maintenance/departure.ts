@@ -5,6 +5,7 @@
  * Copying has no deadline. The node serves meanwhile, so after a refusal or a cancellation it simply
  * takes its share of the data again.
  */
+import { shorten } from "@mycnet/protocols/text";
 import {
   codeOf,
   type Coordination,
@@ -88,8 +89,9 @@ export class Departure {
 
   /** The attempt's part of the node's report. */
   get report(): Pick<NodeReport, "leaveProgress" | "leaveRefusal"> {
-    if (this.#refusal !== undefined) return { leaveRefusal: this.#refusal.slice(0, maxText) };
-    return { leaveProgress: this.#progress()?.slice(0, maxText) };
+    if (this.#refusal !== undefined) return { leaveRefusal: shorten(this.#refusal, maxText) };
+    const progress = this.#progress();
+    return { leaveProgress: progress && shorten(progress, maxText) };
   }
 
   /** Shortens the wait for running work, for a further request to leave. */

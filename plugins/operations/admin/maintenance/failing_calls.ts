@@ -24,9 +24,10 @@ type MethodCounts = NonNullable<NodeReport["methods"]>[number];
 export function countCalls(statistics: readonly MethodStatistics[]): MethodCounts[] | undefined {
   const counts = statistics
     .filter((it) => it.calls > 0 && isOfApplication(it.service) && it.method !== controlMethod)
-    .map(({ service, method, calls, errors, failuresInARow }) => ({
+    .map(({ service, method, calls, active, errors, failuresInARow }) => ({
       name: `${service}/${method}`,
       calls,
+      active,
       failures: sum(failureCodes.map((code) => errors[code] ?? 0)),
       isFailing: failuresInARow !== undefined,
     }))
@@ -75,15 +76,17 @@ export function findRegression(
   baseline: Baseline,
 ): Regression | undefined {
   const found: Regression[] = [];
-  for (const { name, calls, failures } of node.methods ?? []) {
+  for (const { name, calls, active, failures } of node.methods ?? []) {
     const oldShare = failedShareSince(baseline, oldServers, name) ??
       latestFailedShare(oldServers.length > 0 ? oldServers : [baseline.node], name);
-    const isWorse = 1 - failures / calls < (1 - oldShare) / 2;
-    if (!isWorse) continue;
+    const leastSuccess = (1 - oldShare) / 2;
+    if (1 - failures / calls >= leastSuccess) continue;
+    // Failures are often quicker than successes, so the calls that still run may make up for them.
+    const mayRecover = 1 - failures / (calls + active) >= leastSuccess;
     found.push({
       description: `"${node.id}" has failed ${failures} of ${calls} calls of "${name}" since its ` +
         `restart, and the old code ${Math.round(100 * oldShare)}%`,
-      isCertain: failures >= minFailures && oldShare ** failures < maxChance,
+      isCertain: !mayRecover && failures >= minFailures && oldShare ** failures < maxChance,
     });
   }
   return found.find((it) => it.isCertain) ?? found.at(0);

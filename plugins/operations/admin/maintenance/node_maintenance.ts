@@ -1,4 +1,5 @@
 /** Sends and answers the requests to report, drain, restart and leave. */
+import { shorten } from "@mycnet/protocols/text";
 import { defined, encode } from "@mycnet/protocols/codec";
 import { isNodeId, nodeTypes, type Principal } from "@mycnet/protocols/identity";
 import { z } from "zod";
@@ -84,6 +85,7 @@ const reportSchema = z.lazy(() =>
       name: z.string().max(maxText),
       calls: z.int().min(0),
       failures: z.int().min(0),
+      active: z.number(),
       isFailing: z.boolean(),
     })).max(maxMethods).optional(),
     owes: z.string().max(maxText).optional(),
@@ -227,7 +229,10 @@ export class NodeMaintenance implements Maintenance {
   async #quiesce(turn: string, ms: number, waitMs = 0): Promise<NodeReport> {
     this.#check(turn);
     const runningWork = await this.#deps.quiescence.renew(ms, waitMs);
-    return defined({ ...this.#report(), runningWork: runningWork?.slice(0, maxText) });
+    return defined({
+      ...this.#report(),
+      runningWork: runningWork && shorten(runningWork, maxText),
+    });
   }
 
   #allow(from: Principal): void {
@@ -375,7 +380,7 @@ export class NodeMaintenance implements Maintenance {
     const { behind, lost, none } = Object.groupBy(holdings, (it) => it.redundancy ?? "behind");
     return {
       awaitsRedundancy: lost !== undefined && behind === undefined ? true : undefined,
-      withoutRedundancy: none && describeHoldings(none).slice(0, maxText),
+      withoutRedundancy: none && shorten(describeHoldings(none), maxText),
     };
   }
 
@@ -386,8 +391,8 @@ export class NodeMaintenance implements Maintenance {
     const unfinished = this.#deps.isDrained() ? restartCondition(ofData) : undefined;
     const stopBlocker = firstBlocker(ofData) ?? (unfinished && `it still has ${unfinished}`);
     return {
-      holdings: holdings.length === 0 ? undefined : describeHoldings(holdings).slice(0, maxText),
-      stopBlocker: stopBlocker?.slice(0, maxText),
+      holdings: holdings.length === 0 ? undefined : shorten(describeHoldings(holdings), maxText),
+      stopBlocker: stopBlocker && shorten(stopBlocker, maxText),
     };
   }
 }
