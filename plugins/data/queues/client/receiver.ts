@@ -2,7 +2,7 @@
  * Takes the jobs that sessions' handlers and transactions add.
  *
  * Such a job must exist only if its sender commits. A handler's jobs are stored with its change,
- * and its shard delivers them later (a transactional outbox). A transaction _stages_ its jobs as a
+ * and its shard delivers them later (a transactional outbox). A transaction stages its jobs as a
  * session in the queue's shard, and the queue adds them after the commit.
  */
 import { queuesTypeName } from "../../../shared/shards/internal_types.ts";

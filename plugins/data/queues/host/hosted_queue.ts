@@ -1,14 +1,11 @@
 /**
  * Drives one queue's state machine (../state/queue.ts) on its primary.
  *
- * Every change is a _step_, for a request or a timer. A step adds the jobs of committed
- * transactions, applies its own change, does the timed work that is due, and assigns jobs to
- * workers. It appends all that to the shard's log as one entry, unless that would be large, and
- * only then answers the long polls. A `checkpoint` is a point in a step at which the changes so far
- * are consistent, and so may be appended early.
- *
- * Jobs also come from other commits. A transaction _stages_ them in a row of this queue, and a
- * session's handler leaves them in its shard's _outbox_, which delivers them later.
+ * Every change is a step, for a request or a timer. A step adds the jobs of committed transactions,
+ * applies its own change, does the timed work that is due, and assigns jobs to workers. It appends
+ * all that to the shard's log as one entry, unless that would be large, and only then answers the
+ * long polls. A `checkpoint` is a point in a step at which the changes so far are consistent, and
+ * so may be appended early.
  */
 import {
   type Host,

@@ -2,12 +2,12 @@
  * Handles the reports of a worker that was declared lost, but was only blocked or cut off.
  *
  * The primary has ended that worker's attempts, and may have given their jobs to others. The
- * worker's next request still lists those attempts, each by its _token_. A new primary has no record
+ * worker's next request still lists those attempts, each by its token. A new primary has no record
  * of what it has taken, so the worker also names the attempts that may have been given up, as
  * _overdue_. For each attempt from either source:
  *
  * - One that has succeeded completes its job. If a newer attempt is running, that is moved to a
- *   _stand-in_, a placeholder job that counts against the limits until the attempt is aborted.
+ *   placeholder job, which counts against the limits until the attempt is aborted.
  * - One that is still running gets its job back, if no other attempt has started.
  * - One that has failed gets its job back in the same way, so that its error is recorded.
  * - One whose handler was never called is refunded: it does not count among the job's attempts.
@@ -61,13 +61,13 @@ export class LostAttempts {
 
   /**
    * Applies what a worker's request says about the attempts that were taken from it.
-   * @returns the stand-ins of the newer attempts that must be aborted.
+   * @returns the placeholders of the newer attempts that must be aborted.
    */
   settle(step: Step, worker: WorkerRef, request: SyncRequest): Job[] {
     const { queue, time } = step;
     const taken = this.#taken.get(worker.id);
     if (!taken?.size && request.overdue === undefined) return [];
-    const standIns: Job[] = [];
+    const placeholders: Job[] = [];
     for (const { token, id, state, wasTaken } of reportsOf(request, taken)) {
       const hasEnded = state !== "running" && state !== "unlisted";
       if (hasEnded) taken?.delete(token);
@@ -77,18 +77,18 @@ export class LostAttempts {
       if (hasEnded) {
         // The worker is alive, so the job has not crashed it. A blocked event loop still counts.
         if (wasTaken && state.kind !== "lost") refuteLoss(queue, job);
-        const standIn = this.#applyOutcome(step, job, attempt, state);
-        if (standIn !== undefined) standIns.push(standIn);
+        const placeholder = this.#applyOutcome(step, job, attempt, state);
+        if (placeholder !== undefined) placeholders.push(placeholder);
       } else if (state === "running") {
         const isResumed = resumeAttempt(queue, job, attempt, time);
         if (isResumed) taken?.delete(token);
       }
       step.checkpoint();
     }
-    return standIns;
+    return placeholders;
   }
 
-  /** Returns the stand-in of the attempt that the outcome has overtaken, if any. */
+  /** Returns the placeholder of the attempt that the outcome has overtaken, if any. */
   #applyOutcome(
     { queue, time }: Step,
     job: Job,

@@ -1,8 +1,8 @@
 /**
  * The long polls with which workflows' shards wait for the outcomes of their jobs.
  *
- * Each such shard has an _outbox_ in the queue: the rows of the outcomes that it has not
- * acknowledged (../state/watchers.ts).
+ * Each such shard has an outbox in the queue: the rows of the outcomes that it has not acknowledged
+ * (../state/watchers.ts).
  */
 import type { SessionCallContext } from "../../../../core/mod.ts";
 import type { LongPolls } from "../../shards/engines/long_polls.ts";

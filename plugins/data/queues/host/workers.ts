@@ -8,8 +8,7 @@
  *
  * A worker is lost when its process has ended, or it has had no request here for its silence
  * timeout. Running attempts are stored with their worker, so a new primary adopts them by reading
- * its rows. Each attempt has a unique _token_, by which requests and answers name it. A _suspect_
- * is a job that may have crashed its workers, and needs a special slot (../state/starting.ts).
+ * its rows.
  */
 import { type Host, type SessionCallContext, shortLived } from "../../../../core/mod.ts";
 import type { Isolation } from "../../../shared/calls/suspects.ts";

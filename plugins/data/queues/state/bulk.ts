@@ -1,10 +1,9 @@
 /**
  * Counts, retries, cancels or deletes many jobs, one bounded page for each request.
  *
- * A walk follows the _index_ of a state: the rows that list its jobs, each ending in a rising
- * _position_ (jobs.ts). A retried job may fail again and re-enter that index, so a walk could go on
- * for ever. Therefore its cursor has a _bound_, the latest position at its start, and later jobs
- * are skipped.
+ * A walk follows the index of a state. A retried job may fail again and re-enter that index, so a
+ * walk could go on for ever. Therefore its cursor has a _bound_, the latest position at its start,
+ * and later jobs are skipped.
  */
 import type { JobState } from "../../../../core/mod.ts";
 import { bytesOf, finishedStates, type IndexEntry, type Job, positionOf } from "./jobs.ts";

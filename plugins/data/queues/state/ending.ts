@@ -2,9 +2,9 @@
  * Decides what follows an attempt of a job: completion, a retry after a backoff, a return to the
  * queue, or failure for good.
  *
- * A _loss_ is an attempt whose worker vanished. A job that keeps losing workers is a _suspect_, and
- * is run apart from others. If it then loses a worker while it runs alone, it is _set aside_: it
- * fails, whatever attempts it has left (plugins/shared/calls/suspects.ts).
+ * A job that keeps losing workers is a suspect, and is run apart from others. If it then loses a
+ * worker while it runs alone, it is _set aside_: it fails, whatever attempts it has left
+ * (plugins/shared/calls/suspects.ts).
  *
  * A job's `attempts` was raised when the attempt started. So the outcomes that use up no attempt
  * lower it again: `released`, `unreadable`, and a handler's request for a later run.
@@ -13,7 +13,7 @@ import type { RetryLater } from "../../../../core/mod.ts";
 import { isCulprit, setAsideReason } from "../../../shared/calls/suspects.ts";
 import { retryDelayMs } from "../../shards/engines/retry_delay.ts";
 import { startReplacement } from "./adding.ts";
-import { type Attempt, isSuspect, type Job, latestMs, standInPrefix } from "./jobs.ts";
+import { type Attempt, isSuspect, type Job, latestMs, placeholderPrefix } from "./jobs.ts";
 import {
   type Failure,
   isUnstarted,
@@ -53,7 +53,7 @@ export function endAttempt(
   if ("later" in outcome && outcome.later) holdKeyOrQueue(ended, outcome.later);
   // An earlier attempt has completed the real job. This placeholder only counted against the
   // limits.
-  if (job.id.startsWith(standInPrefix)) return queue.remove(job, time);
+  if (job.id.startsWith(placeholderPrefix)) return queue.remove(job, time);
   if (hasRun && (attempt.isCancelled || attempt.isReplaced)) job.wasInterrupted = true;
   // A job with the same id was added with `replace` during the attempt, and now takes its place.
   const wasReplaced = attempt.isReplaced && startReplacement(queue, job, time);

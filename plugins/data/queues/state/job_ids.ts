@@ -3,9 +3,8 @@
  * keys, so they must differ between queues and clusters too. An id is `@<time>-<source
  * digest><sequence>`.
  *
- * A _bundle_ stores several small rows with a common key prefix as one row, which saves writes.
  * Jobs that are added together and start in that order also change together. So their ids share a
- * _stem_ and end in `.<digit>`, which puts their rows into one bundle.
+ * stem and end in `.<digit>`, which puts their rows into one bundle, which saves writes.
  */
 import { hash } from "node:crypto";
 import type { Meta } from "./jobs.ts";

@@ -17,13 +17,12 @@
  *     outcome/<type>/<shard>/<n>      the end of a watched job, until that shard has it
  *     staged/<transaction>            committed jobs that are about to be added
  *
- * An _index_ lists jobs in order. `<n>` is a _position_ from a rising counter, and a job's _place_
- * is the key of its index row. Apart from `keyed/`, a job is in exactly one index. The indexes by
- * priority and by readers each have a twin for _suspects_, the jobs that may have crashed their
- * workers.
+ * `<n>` is a position from a rising counter, and a job's place is the key of its index row. Apart
+ * from `keyed/`, a job is in exactly one index. The indexes by priority and by readers each have a
+ * twin for suspects.
  *
- * The entries of most indexes, and small jobs with generated ids, are stored in _bundles_: several
- * rows with a common prefix in one stored row (plugins/data/shards/engines/bundles.ts).
+ * The entries of most indexes, and small jobs with generated ids, are stored in bundles
+ * (plugins/data/shards/engines/bundles.ts).
  */
 import { Buffer } from "node:buffer";
 import type { Priority } from "@mycnet/protocols/frame";
@@ -280,7 +279,7 @@ export const finishedStates = ["completed", "failed", "cancelled"] as const;
 export type FinishedState = typeof finishedStates[number];
 export const unreadPrefix = "waiting/unread/";
 /** Starts the id of a job that only stands in for an overtaken attempt. */
-export const standInPrefix = "@overtaken:";
+export const placeholderPrefix = "@overtaken:";
 
 /** Returns the number with which the key of an index row ends. */
 export function positionOf(place: string): number {

@@ -6,9 +6,8 @@
  * and wait in a _ready_ index for a worker. When one has finished, the key's next job joins the end
  * of the ready index. So keys take turns, however many jobs each has.
  *
- * An _index_ is a sorted range of rows that lists jobs, and a job's _place_ is its row in one.
  * Apart from all this, a handler may _pause_ its job's key until a time, which the row has as
- * `heldUntil`. A _suspect_ is a job that may have crashed its workers.
+ * `heldUntil`.
  *
  * For example, with a concurrency of 1, the jobs a1, a2 and b1 of the keys a and b are added. a1
  * and b1 hold their keys and are ready, and a2 is in a's line. When a1 finishes, a2 becomes ready

@@ -15,8 +15,8 @@ import {
   isFinished,
   type Job,
   type LostAttempt,
+  placeholderPrefix,
   positionOf,
-  standInPrefix,
 } from "./jobs.ts";
 import { stateOf } from "./place.ts";
 import type { Queue } from "./queue.ts";
@@ -25,7 +25,7 @@ import type { Queue } from "./queue.ts";
  * Completes a job with the result of a lost attempt, if that still counts.
  *
  * A newer attempt may be running. It must be aborted, but counts against the limits until it ends.
- * So it is moved to a _stand-in_, a placeholder job, which this function returns.
+ * So it is moved to a placeholder job, which this function returns.
  */
 export function completeLate(
   queue: Queue,
@@ -40,11 +40,11 @@ export function completeLate(
     return undefined;
   }
   const newer = queue.running.remove(job);
-  const standIn = standInFor(job, newer);
-  job.holdsKey = undefined; // The stand-in holds the key now, so the key's next job must wait.
+  const placeholder = placeholderFor(job, newer);
+  job.holdsKey = undefined; // The placeholder holds the key now, so the key's next job must wait.
   queue.finish(job, "completed", time);
-  queue.running.add(standIn, { ...newer, isCancelled: true, isOvertaken: true }, time);
-  return standIn;
+  queue.running.add(placeholder, { ...newer, isCancelled: true, isOvertaken: true }, time);
+  return placeholder;
 }
 
 /**
@@ -116,10 +116,10 @@ function lostAttemptOf(queue: Queue, job: Job, token: string): LostAttempt | und
 }
 
 /** Returns a job that holds the key and the concurrency for an overtaken attempt, until it ends. */
-function standInFor(job: Job, { token }: Attempt): Job {
+function placeholderFor(job: Job, { token }: Attempt): Job {
   const { key, priority, version, addedAt, attempts, holdsKey } = job;
   return {
-    id: standInPrefix + token,
+    id: placeholderPrefix + token,
     key,
     priority,
     version,

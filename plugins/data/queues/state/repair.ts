@@ -6,7 +6,7 @@
  * them again, and whatever is gone is reported. Temporary `repair/<key>` rows add up each key's
  * jobs, so that memory does not grow with the queue.
  *
- * A job's `place` names its row in the _index_ of its state, and ends with a rising _position_. A
+ * A job's `place` names its row in the index of its state, and ends with a rising position. A
  * waiting job with a key has a second such row, its `agePlace`.
  */
 import { encode } from "@mycnet/protocols/codec";

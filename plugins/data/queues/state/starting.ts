@@ -6,9 +6,8 @@
  *
  * - A job that a version of the worker (a _reader_) has refused is not offered to that version
  *   again.
- * - A _suspect_, a job that may have crashed its workers, needs one of the worker's few slots for
- *   those. The primary announces the suspect, the worker offers a slot, and only then does the job
- *   start.
+ * - A suspect needs one of the worker's few slots for those. The primary announces the suspect, the
+ *   worker offers a slot, and only then does the job start.
  */
 import { type Isolation, isolationOf } from "../../../shared/calls/suspects.ts";
 import { priorities } from "../../shared/jobs.ts";

@@ -2,8 +2,8 @@
  * Keeps the outcomes of the jobs that workflows wait for, until they are acknowledged.
  *
  * A job may be deleted before its workflow has seen the outcome. So the outcome is copied to an
- * _outbox_ in the same change that ends the job. Each _owner_, a shard of a workflow, has one
- * outbox, which it reads and acknowledges. See plugins/data/shared/watched_jobs.ts.
+ * outbox in the same change that ends the job. Each _owner_, a shard of a workflow, has one outbox,
+ * which it reads and acknowledges. See plugins/data/shared/watched_jobs.ts.
  */
 import { ordered } from "../../shards/engines/table.ts";
 import type { JobOutcome, OutcomeOwner, OutcomePage, Watcher } from "../../shared/watched_jobs.ts";

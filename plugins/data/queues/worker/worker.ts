@@ -11,9 +11,6 @@
  * for all attempts (lease.ts). An attempt that outlives the lease is _overdue_: the primary may
  * have given its job to another worker.
  *
- * Requests and answers name an attempt by its _token_. A _suspect_ is a job that may have crashed
- * earlier workers, and runs only in one of the node's few slots for those.
- *
  * An answer can end an attempt in three ways:
  * - `cancelled`: the job is no longer wanted. The attempt is stopped and handed back.
  * - `cancelled`, with a reason in `aborted`: likewise, but it counts as running until its handler

@@ -1,7 +1,6 @@
 /**
- * Gets a worker the slots in which it runs _suspects_: jobs that may have crashed their workers. A
- * node has few such slots, so that the culprit can be told apart
- * (plugins/shared/calls/suspects.ts).
+ * Gets a worker the slots in which it runs suspects. A node has few such slots, so that the culprit
+ * can be told apart (plugins/shared/calls/suspects.ts).
  *
  * A crash counts against a job from the moment when the queue assigns it, so a suspect cannot wait
  * for its slot on the worker. Instead there is a handshake:

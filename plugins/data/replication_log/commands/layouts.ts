@@ -1,5 +1,5 @@
 /**
- * Changes a log's _layout_: its number of shards, and whether it is partitioned.
+ * Changes a log's layout.
  *
  * The new shards form a new generation of the log. `propose` stores a _plan_ in the log's drop
  * record (records/generations.ts), which makes the hosts open that generation beside the old one.

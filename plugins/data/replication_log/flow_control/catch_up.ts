@@ -1,6 +1,5 @@
 /**
- * Flow control for _learners_: copies that catch up from the primary's log before they join the
- * in-sync members.
+ * Flow control for learners, which catch up from the primary's log.
  *
  * A learner's backlog could fill the link and delay commits, so each append first needs a grant
  * from the window towards its host (window.ts). Unlike snapshot chunks, these appends keep the

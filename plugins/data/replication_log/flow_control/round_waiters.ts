@@ -1,9 +1,9 @@
 /**
  * Callers that wait until a primary has committed its entries and confirmed that it still leads.
  *
- * A _round_ is one exchange with all backups, which proves that no other primary has taken over.
- * The callers of one turn share a promise, a _batch_. A batch is open until the flush _seals_ it
- * with the last entry and the round that it must wait for.
+ * A round is one exchange with all backups, which proves that no other primary has taken over. The
+ * callers of one turn share a promise, a _batch_. A batch is open until the flush _seals_ it with
+ * the last entry and the round that it must wait for.
  */
 
 /** Beyond this many batches, waiters join the latest one. */

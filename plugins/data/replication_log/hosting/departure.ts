@@ -2,8 +2,8 @@
  * Moves a log's shards away when this node stops or drains, so that callers need not wait for a
  * failover.
  *
- * The node only announces its intent. Each shard's _placer_, the loop that decides which hosts hold
- * the shard, then makes the moves. This file waits for them:
+ * The node only announces its intent. Each shard's placer then makes the moves. This file waits for
+ * them:
  * - A "stopping" node is expected back, so it only hands over the shards that it leads.
  * - A "leaving" node is not. It also waits for a new copy of each shard that cannot commit without
  *   this node's copy.

@@ -1,10 +1,10 @@
 /**
  * A running host's reaction to a drop of its log.
  *
- * A drop deletes a log by starting its next _generation_, an empty set of shards. The log's drop
- * record names the current generation, and passes through the phases "proposed" and "deleting".
- * Restoring the coordination store from a backup can undo a drop: the record then names an older
- * generation than the one that this host has open.
+ * A drop deletes a log by starting its next generation, which is empty. The log's drop record names
+ * the current generation, and passes through the phases "proposed" and "deleting". Restoring the
+ * coordination store from a backup can undo a drop: the record then names an older generation than
+ * the one that this host has open.
  */
 import type { LogRecords } from "../records/records.ts";
 

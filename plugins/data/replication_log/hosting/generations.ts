@@ -1,13 +1,11 @@
 /**
  * Opens and closes the generations of one log on this node.
  *
- * A _generation_ is a set of shards with its own files and records. A drop or a resharding starts a
- * new one. During a resharding two are open: the one that serves, and the planned one that is being
- * filled.
+ * During a resharding two are open: the one that serves, and the planned one that is being filled.
  *
  * The _defined_ generation has the shards that the program's definition asks for. It opens before
  * the log's records in the coordination store are known, and closes by itself if they name a later
- * generation. A generation that resharding has made has a _layout_ instead: its number, and its
+ * generation. A generation that resharding has made has a layout instead: its number, and its
  * number of shards. This class opens and closes those.
  *
  * The records may be unknown at a start, or outdated after a restore of the coordination store. So

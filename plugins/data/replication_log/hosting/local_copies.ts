@@ -1,7 +1,7 @@
 /**
  * Opens this node's copies of a log, and checks that they are the ones that the log's records in
  * the coordination store describe. They may differ in two ways:
- * - The log was dropped or resharded, which starts a new _generation_ of its shards. The copies of
+ * - The log was dropped or resharded, which starts a new generation of its shards. The copies of
  *   the old generation are then closed.
  * - The program defines the log differently than it was created, a _mismatch_. The copies are then
  *   left untouched, and are not used.

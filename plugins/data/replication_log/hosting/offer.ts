@@ -2,7 +2,7 @@
  * Decides whether this node asks for shards of a log, or wants to be rid of them.
  *
  * A host that is slow, flapping or out of disk space would hold up every shard that it has. It
- * therefore takes itself out for a while, as a _hold-down_ does in routing: it reports "stopping"
+ * therefore takes itself out for a while, as a hold-down does in routing: it reports "stopping"
  * although it keeps running. The hold-down ends early if the other hosts cannot do without it.
  *
  * The offered state, `current`, is the first of these that applies:

@@ -1,10 +1,10 @@
 /**
  * Decides when each shard of a log gets a placement step.
  *
- * In a _step_, a shard's _placer_ compares its record with the states of the hosts, and starts
- * at most one change. A _plan_ is one round of steps. Stepping every shard at every tick would be
- * most of an idle host's work, so a plan skips the shards whose inputs are unchanged. When all
- * shards are _at rest_, with nothing to do or wait for, the log _sleeps_ and skips most ticks.
+ * In a step, a shard's placer compares its record with the states of the hosts, and starts at most
+ * one change. A _plan_ is one round of steps. Stepping every shard at every tick would be most of
+ * an idle host's work, so a plan skips the shards whose inputs are unchanged. When all shards are
+ * _at rest_, with nothing to do or wait for, the log _sleeps_ and skips most ticks.
  *
  * Three methods ask for a plan. `planLater` forces a step for a shard, `schedulePlan` steps only
  * what has changed, and both run after this turn. `planNow` is like `schedulePlan`, at once.

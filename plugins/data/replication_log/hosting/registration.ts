@@ -136,7 +136,7 @@ export class Registration {
   }
 
   /**
-   * True if a gone host is the log's last _spare_: without it, no other host could stop without
+   * True if a gone host is the log's last spare: without it, no other host could stop without
    * pausing the shards. It stays listed, so that a rolling restart waits for its return.
    */
   #isLastSpare(node: string, stateOf: (node: string) => HostState): boolean {

@@ -1,11 +1,11 @@
 /**
- * The names of a log's files. Dropping or resharding a log starts a new _generation_ of its shards,
+ * The names of a log's files. Dropping or resharding a log starts a new generation of its shards,
  * and each generation has its own `<name>` (see `journalName`).
  *
  * - `<name>.parked` holds the log's writes while the log is outside the shared journal (parked.ts).
  *   If it exists, it overrides the journal.
- * - `<name>-00000000.journal` is the _marker_. It shows that this node has a copy of the log, so
- *   that the shared journal need not be read to find out.
+ * - `<name>-00000000.journal` is the marker. It shows that this node has a copy of the log, so that
+ *   the shared journal need not be read to find out.
  * - `<name>.layout` names the shards after a resharding (layout_file.ts).
  */
 import { hashText } from "@mycnet/protocols/balancing";

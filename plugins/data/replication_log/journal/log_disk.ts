@@ -11,8 +11,8 @@
  * 2. If its earlier writes are in a _parked_ file instead of the journal, or are damaged, it stores
  *    a checkpoint and then deletes that file.
  *
- * A new log also writes its _marker_, a file that shows that this node has a copy. A step that
- * fails, as on a full disk, is repeated.
+ * A new log also writes its marker, a file that shows that this node has a copy. A step that fails,
+ * as on a full disk, is repeated.
  *
  * The joining and the marker together are the _setup_. The phases change as follows:
  * - `outside` to `joined`: by resuming in `start`, or by the setup.

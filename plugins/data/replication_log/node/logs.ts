@@ -5,7 +5,7 @@
  * control and the periodic tick. It routes incoming batches to their logs, and is the entry point
  * for operators' commands on any log.
  *
- * A log usually has one open _generation_, its set of shards. During a resharding it has two.
+ * A log usually has one open generation. During a resharding it has two.
  *
  * `hosted` has one entry for each open generation, and `#logs` one for each log. Most public
  * methods without a comment implement `ReplicationLog`, or call the command of the same name

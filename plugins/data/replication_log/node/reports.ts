@@ -3,8 +3,7 @@
  *
  * A _holding_ is something that a restart or a leave of this node has to wait for. Its `obstacle`
  * says why the wait makes no progress, and its `blocker` why the node cannot leave at all. The
- * facts come from each shard's _placer_, which decides where the shard is held and assesses its
- * health.
+ * facts come from each shard's placer.
  *
  * A degraded report also says what it means for a deploy: `blocksDeploy` if this node defines a log
  * differently than it was created, `allowsDeploy` if the problem is no reason to stop one, and

@@ -1,12 +1,12 @@
 /**
- * Deletes this node's copies of _generations_, the sets of a log's shards, that a drop or a
- * resharding has ended. The log's drop record says which have. It also finds the logs of which this
- * node still has needed copies, although its program no longer hosts them.
+ * Deletes this node's copies of the generations that a drop or a resharding has ended. The log's
+ * drop record says which have. It also finds the logs of which this node still has needed copies,
+ * although its program no longer hosts them.
  *
  * It watches the coordination store only while the node has files of a log that is not open. A
  * sweep deletes in this order:
- * 1. The shards' states, and the log's own files except its _marker_, the file by which a sweep
- *    finds the log. That frees disk space.
+ * 1. The shards' states, and the log's own files except its marker, by which a sweep finds the log.
+ *    That frees disk space.
  * 2. The log's writes in the shared journal, which needs free space.
  * 3. The marker. It goes last, so that a sweep that a crash interrupts is repeated.
  */

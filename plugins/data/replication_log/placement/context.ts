@@ -1,7 +1,4 @@
-/**
- * The types that the placement of all shards of a log shares. Placement proceeds in _steps_: each
- * compares a shard's record with the states of the hosts, and starts at most one change.
- */
+/** The types that the placement of all shards of a log shares. */
 import type { Host, LogDefinition } from "../../../../core/mod.ts";
 import type { LogRecords } from "../records/records.ts";
 import type { Replicator } from "../replication/replicator.ts";

@@ -1,15 +1,14 @@
 /**
  * Decides which hosts hold one shard, by changing the shard's record in the coordination store.
  *
- * The record lists the _members_, which are the in-sync copies with the primary first, and the
- * _epoch_ of the primary's term. A _learner_ is a copy that is catching up to become a member. The
- * _wanted_ hosts are those that rank first for the shard. Every host runs a placer for every shard,
+ * The record lists the members with the primary first, and the epoch of the primary's term. The
+ * wanted hosts are those that rank first for the shard. Every host runs a placer for every shard,
  * and acts by its role:
  * - The primary adds and drops backups, and hands the shard over to a better-ranked host.
  * - A backup takes over from a failed primary.
  * - Any host may create or recover a shard that has no usable record (recovery.ts).
  *
- * This is a reconciliation loop. Each _step_ looks at the present state and starts at most one
+ * This is a reconciliation loop. Each step looks at the present state and starts at most one
  * change, by compare-and-set. A lost race or a failed write needs no handling beyond the next step.
  * The `#plan...` methods return that change as a function, or undefined if there is nothing to do.
  * Planning also has local effects: it sets the public flags, which describe the last step, and it

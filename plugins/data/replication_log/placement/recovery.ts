@@ -52,7 +52,7 @@ type Origin = "emptyState" | "ownCopy";
 
 /** True if the record that a host knows is later than the one in the coordination store. */
 function isLater(known: ShardRecord, stored: ShardRecord | undefined): boolean {
-  // A stand-in's version means nothing, and any real record is better.
+  // A placeholder's version means nothing, and any real record is better.
   if (stored?.unrecorded) return !known.unrecorded;
   return known.version > (stored?.version ?? 0);
 }
@@ -231,7 +231,7 @@ export class ShardRecovery {
     const mayHaveHadData = definition.durability === "disk" && await records.mayLackRecords(signal);
     if (records.get(number) !== undefined) return false;
     if (!mayHaveHadData) return await this.#startAsOnlyMember(view, "emptyState");
-    // A stand-in. Its only member is lost, so the shard reports lost data and does not start empty.
+    // A placeholder. Its only member is lost, so the shard reports lost data and does not start empty.
     return await records.write(number, {
       version: 1,
       epoch: 1,

@@ -1,6 +1,6 @@
 /**
- * Tells a shard that has temporarily lost its spare copy from one that never had any. A _spare_ is
- * a copy beyond those needed to commit. A rolling restart waits only for spares that can return.
+ * Tells a shard that has temporarily lost its spare copy from one that never had any. A rolling
+ * restart waits only for spares that can return.
  */
 import {
   canCommit,

@@ -2,9 +2,6 @@
  * Assesses the health of one shard, as one host sees it. Every host assesses every shard, since
  * none of a shard's own members may be left to report a problem.
  *
- * The _members_ are the shard's in-sync copies, the primary first. A _learner_ is a copy that is
- * still catching up.
- *
  * Failovers and restarts cause brief problems, so most are reported only after they have lasted.
  *
  * Each `review` updates three findings:

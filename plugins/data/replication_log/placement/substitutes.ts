@@ -1,7 +1,6 @@
 /**
  * Keeps up a shard's number of copies while a host that should get one has no disk space for it.
- * The _wanted_ hosts are those that rank first for the shard. While one of them lacks the space, the
- * next host in the ranking gets a copy as a _substitute_.
+ * While one of them lacks the space, the next host in the ranking gets a copy as a _substitute_.
  *
  * Only the primary knows the substitutes. The ranking stays the same on all hosts, and ordinary
  * placement drops a substitute once the wanted host has caught up.

@@ -2,7 +2,7 @@
  * Lets any in-sync copy of a log serve linearizable reads.
  *
  * A copy may have been dropped from its shard without knowing it. So before a read, the other
- * members must vouch that it is still a member: either in a _round_ of questions and answers, or in
+ * members must vouch that it is still a member: either in a round of questions and answers, or in
  * advance through a read lease. The read then waits until the copy has applied the entries that it
  * had received.
  *

@@ -1,6 +1,6 @@
 /**
  * The local reads of one log that cannot be answered yet (see local_reads.ts). A read waits for the
- * other members to confirm this copy in a _round_, or for the copy to apply entries.
+ * other members to confirm this copy in a round, or for the copy to apply entries.
  */
 import type { LocalRead } from "@mycnet/protocols/replication";
 import { type Host, type Timer, withoutCallContext } from "../../../../core/mod.ts";

@@ -1,9 +1,8 @@
 /**
  * The _drop record_ `<log>/drop`, which says which generations of a log exist.
  *
- * A _generation_ is a set of shards with its own files and records. Dropping a log starts an empty
- * one (commands/drop.ts). Resharding first stores a _plan_ for a new generation, fills that, and
- * then switches to it (commands/layouts.ts).
+ * Dropping a log starts an empty generation (commands/drop.ts). Resharding first stores a _plan_
+ * for a new generation, fills that, and then switches to it (commands/layouts.ts).
  */
 import { z } from "zod";
 import { boundedInt, logLimits } from "../../../../core/mod.ts";

@@ -4,17 +4,15 @@
  * The keys are:
  * - `<log>/<shard>`: a shard's members and epoch. After a resharding, `<log>/<generation>.<shard>`.
  * - `<log>/@<node>`: a host and its location.
- * - `<log>/drop`: the _drop record_. It names the log's current _generation_, a set of shards that
- *   lasts until the log is dropped or resharded.
+ * - `<log>/drop`: the _drop record_. It names the log's current generation.
  * - Other keys of the log's user, such as `<log>/schemas`. A drop deletes them too.
  *
  * The view may be stale, so a shard's record is written by compare-and-set. The write is also
  * _fenced_: it fails if this node has missed a change of the drop record, a new cluster format, or
  * a _recovery_, which is a restore of the coordination store from a backup.
  *
- * Three kinds of number: a _revision_ is the store's count of a key's last write, which
- * compare-and-set uses. A _version_ is inside a shard's record, and orders its records even across
- * a recovery. An _epoch_ numbers the terms of the shard's primaries.
+ * A _revision_ is the store's count of a key's last write, which compare-and-set uses. A _version_
+ * is inside a shard's record, and orders its records even across a recovery.
  *
  * Most public members without a comment implement `LayoutRoutes`, which describes them.
  */
@@ -116,7 +114,7 @@ type ShardEntries = Map<number, { record: ShardRecord | undefined; revision: num
 
 /**
  * One log's records. It shows the shards of the serving generation. During a resharding, a second
- * view is _pinned_ to the new generation's _layout_, which has its number and its number of shards.
+ * view is _pinned_ to the new generation's layout.
  */
 export class LogRecords implements LayoutRoutes {
   readonly name: string;

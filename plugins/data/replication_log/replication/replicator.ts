@@ -6,10 +6,7 @@
  * turn, flow_control/flusher.ts calls `collect`, which gathers the writes and messages of all dirty
  * shards, and then `apply`, which applies what is committed.
  *
- * Each shard has a _copy_, this node's log of entries, and a _state_, which applies them. On the
- * primary it also has a _leader_, which tracks the followers, and a _term_, which takes new
- * entries. A _learner_ is a follower that is still catching up. An idle shard _sleeps_: ticks skip
- * it.
+ * An idle shard _sleeps_: ticks skip it.
  *
  * A `problem` makes this node refuse appends. One of the disk or of a checkpoint may pass, and is
  * retried. A _failure_ is final: the log stops here until the node restarts.

@@ -1,13 +1,13 @@
 /**
  * One shard on one host. It joins three things:
- * - the _copy_ (`ShardCopy`): this host's log of entries, and how far they are committed;
- * - the _state_ (`ShardState`): the application's state machine, which applies committed entries;
- * - on the primary only, the _leader_, which tracks the followers, and the _term_ (term.ts),
- *   through which the state appends entries.
+ * - the copy (`ShardCopy`): this host's log of entries, and how far they are committed;
+ * - the state (`ShardState`): the application's state machine, which applies committed entries;
+ * - on the primary only, the leader, which tracks the followers, and the term (term.ts), through
+ *   which the state appends entries.
  *
- * A follower is either a _backup_, which is in sync and counts for commits, or a _learner_, which
- * is still catching up. The shard's _record_, in the coordination store, lists its in-sync copies.
- * A copy's id is 0 while this host has none.
+ * A follower is either a _backup_, which is in sync and counts for commits, or a learner, which is
+ * still catching up. The shard's record, in the coordination store, lists its in-sync copies. A
+ * copy's id is 0 while this host has none.
  *
  * A term starts in two stages. `lead` creates the `leader` and the `term`, and replication begins.
  * Once the entries of earlier terms are applied, the state is told to lead, and only then is

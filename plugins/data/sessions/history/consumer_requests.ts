@@ -1,10 +1,10 @@
 /**
  * The requests about single keys of a consumer, which is a reader of the change feed.
  *
- * - A key is _set aside_ if its changes keep failing, as in a dead letter queue. The consumer skips
+ * - A key is set aside if its changes keep failing, as in a dead letter queue. The consumer skips
  *   them, and retries with the key's current state.
- * - A _redelivery_ also sends a key's current state. It repairs what a replaced node may have
- *   written late, over the work of its successor.
+ * - A redelivery also sends a key's current state. It repairs what a replaced node may have written
+ *   late, over the work of its successor.
  */
 
 /** The most keys that a consumer sets aside in one shard. */

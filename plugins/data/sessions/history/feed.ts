@@ -12,10 +12,10 @@
  * Failures are handled in three ways:
  * - A failed batch is bisected until a part succeeds, or one change fails alone. Only that change's
  *   shard is _blocked_ then, until the change succeeds or its key is set aside.
- * - A key that is _set aside_ is skipped, and retried later with its current state.
- * - A _loss_ is a process that died during a callback. Each shard stores a count of them. After a
- *   few, its changes are _suspects_, and run one at a time in a slot that isolates them. After
- *   more, the shard is _parked_: it delivers nothing until an operator retries it.
+ * - A key that is set aside is skipped, and retried later with its current state.
+ * - A loss is a process that died during a callback. Each shard stores a count of them. After a
+ *   few, its changes are suspects, and run one at a time in a slot that isolates them. After more,
+ *   the shard is parked: it delivers nothing until an operator retries it.
  *
  * Shard 0 also stores what concerns the whole feed: its failure, and the announcement's losses.
  */

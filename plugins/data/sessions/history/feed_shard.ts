@@ -2,9 +2,9 @@
  * A running consumer's position in one shard of a change feed, and the page that it works through.
  *
  * A key's changes must reach the handler in order, but one key that keeps failing must not stop the
- * shard. So such a key is _set aside_, as in a dead letter queue: the cursor passes over its
- * changes, and a later retry delivers its current state instead. That state may include changes
- * which the cursor has not reached yet. Those are _superseded_, and are passed over too.
+ * shard. So such a key is set aside, as in a dead letter queue: the cursor passes over its changes,
+ * and a later retry delivers its current state instead. That state may include changes which the
+ * cursor has not reached yet. Those are _superseded_, and are passed over too.
  */
 import type { Host } from "../../../../core/mod.ts";
 import type { ConsumerProgress, FeedCursor } from "./requests.ts";

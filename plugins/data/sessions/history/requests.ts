@@ -4,9 +4,7 @@
  * A position numbers a change within its shard. A consumer is a named reader of the change feed. It
  * starts with a listing, a snapshot of all sessions, and then follows the changes.
  *
- * A failing key is _set aside_: skipped, and retried later. A change that keeps crashing the
- * consumer's process is _parked_ until an operator retries it. A _redelivery_ sends a key's current
- * state again, because a replaced node may have overwritten it.
+ * A change that keeps crashing the consumer's process is parked until an operator retries it.
  */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import type { ChangeCause, UndoReport } from "../../../../core/mod.ts";

@@ -1,7 +1,6 @@
 /**
  * The admin routes that show, undo and trim a type's history, which is the log of its sessions'
- * changes. A _position_ numbers a change within its shard, and a _consumer_ is a named reader of
- * the changes.
+ * changes.
  */
 import { z } from "zod";
 import {

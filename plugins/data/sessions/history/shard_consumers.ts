@@ -8,7 +8,7 @@
  *
  * The shard also keeps tasks for a consumer until its progress shows them done:
  * - to _redeliver_ the keys that a replaced node may have overwritten with older states;
- * - to _set aside_ a key that keeps failing, as in a dead letter queue;
+ * - to set aside a key that keeps failing, as in a dead letter queue;
  * - to _unpark_, that is, to retry a change that has crashed too many processes (its `losses`).
  *
  * An _epoch_ rises each time a node takes the consumer over. A _cursor_ has the position of the

@@ -9,10 +9,6 @@
  *
  * It then deletes the rows of dropped indexes.
  *
- * A _projection_ is an index as one version of the code sees it. A _claim_ tells the shard that a
- * unique value hashes to that this shard has the value. In a _round_, all shards send all their
- * claims again by a backfill, as after a loss of data.
- *
  * The catalog replaces an index's object whenever the index changes. So after each await, comparing
  * it with `indexes.current` shows whether the work still applies.
  */

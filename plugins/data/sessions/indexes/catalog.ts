@@ -6,15 +6,7 @@
  * that.
  *
  * A loss of data or a restore makes the catalog _void_: no entry counts then, and all of its
- * indexes are built again under new ids. The catalog notices a loss by the shard's _lineage_, a
- * number that changes with it.
- *
- * - A _term_ is an encoded value of an index's fields, and a _backfill_ adds the entries of
- *   existing sessions.
- * - A _level_ is one version of the code: its state version and its defaults. A _projection_ is the
- *   index as such code sees older states.
- * - A _claim_ records, in the shard that a unique term hashes to, which shard may have the term. In
- *   a _round_, every shard stores all its claims.
+ * indexes are built again under new ids. The catalog notices a loss by the shard's lineage.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { ReadRow, Row } from "@mycnet/protocols/sessions";

@@ -3,9 +3,9 @@
  * run it at once. Each shard has its own part of an index.
  *
  * For a unique index, every shard must also claim each of its values in the shard that the value
- * hashes to (unique_terms.ts). A _round_ is one pass in which all shards do that. A shard's part
- * gets a new id when it is rebuilt, as after a loss, and then lacks the others' claims. So a
- * round's name is a hash of the ids of all parts: when one changes, a new round begins.
+ * hashes to (unique_terms.ts). A shard's part gets a new id when it is rebuilt, as after a loss,
+ * and then lacks the others' claims. So a round's name is a hash of the ids of all parts: when one
+ * changes, a new round begins.
  */
 import { hash } from "node:crypto";
 import { lossesOf } from "../../../shared/shards/lineage.ts";

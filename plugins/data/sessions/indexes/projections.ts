@@ -5,10 +5,10 @@
  * A query must find them by the values that the new code would see. But storing migrated states
  * would break the old code, which still runs, and may be rolled back to.
  *
- * So each version of the code, called a _level_, gets a _projection_: the index as that code sees
- * it. A session keeps the entries of its stored state, and gets further ones only in the
- * projections where its values differ (projected_entries.ts). A _pass_ over all sessions finds
- * those (projector.ts). A query is answered from a _view_: a projection, or the stored states.
+ * So each version of the code, called a level, gets a projection: the index as that code sees it. A
+ * session keeps the entries of its stored state, and gets further ones only in the projections
+ * where its values differ (projected_entries.ts). A _pass_ over all sessions finds those
+ * (projector.ts). A query is answered from a _view_: a projection, or the stored states.
  *
  * `covers(a, b)` is true if level `a` is the same as `b` or newer. `defaulted` lists the fields
  * whose defaults may affect the index. `unchangedSince` is a program's declaration that `migrate`

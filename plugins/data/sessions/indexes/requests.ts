@@ -10,8 +10,7 @@
  *   watches.
  * - A claim records, in the shard that a unique term hashes to, that some shard may have that term.
  *
- * A request's `signature` identifies an index by its definition. A _round_ is a pass in which all
- * shards store the claims of a unique index (`startRound`, `endRound`).
+ * A request's `signature` identifies an index by its definition.
  */
 import { shardOfKey } from "@mycnet/protocols/replication/keys";
 import type { IndexFault } from "../../../shared/views/index_views.ts";

@@ -1,9 +1,8 @@
 /**
  * The keys of a shard's index rows.
  *
- * A _term_ is the encoded values of an index's `on` fields. A _projection_ is the index as one
- * version of the code sees it (projections.ts). A _mark_ is a row that notes something about one
- * session. `<id>` is random, and new for each build from scratch.
+ * A _mark_ is a row that notes something about one session. `<id>` is random, and new for each
+ * build from scratch.
  *
  * | row                        | meaning                                                        |
  * |----------------------------|----------------------------------------------------------------|

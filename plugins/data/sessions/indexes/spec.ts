@@ -2,8 +2,7 @@
  * An index as data, with which any host can maintain it without the application's code.
  *
  * Versions of the code may see different values in the same stored state, because they migrate it
- * or fill in defaults. A _level_ describes one such version, by its `stateVersion` and its
- * defaults.
+ * or fill in defaults.
  */
 import { followPath, type IndexDefinition, type SessionDefinition } from "../../../../core/mod.ts";
 import { fillDefaults } from "../../../shared/records/state_defaults.ts";

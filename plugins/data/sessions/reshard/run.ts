@@ -3,11 +3,11 @@
  * pause, and then switches to those with one compare-and-set.
  *
  * The plan is the stored description of the new shards. Until the switch, any failure cancels the
- * plan, and the old shards serve again. A _generation_ numbers each set of shards. The steps:
+ * plan, and the old shards serve again. The steps:
  * 1. Take the lock that backups take too, and check that the type can be resharded.
  * 2. Store the plan, and wait until the hosts have created the new shards.
  * 3. Freeze the old shards, and copy their rows.
- * 4. Check that no shard has lost its data meanwhile, which would give it another _lineage_.
+ * 4. Check that no shard has lost its data meanwhile, which would give it another lineage.
  * 5. Switch, release the lock, and wait until the new shards have built their indexes.
  */
 import {

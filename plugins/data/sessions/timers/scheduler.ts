@@ -6,9 +6,9 @@
  * row with a long wait ahead _waits aside_, which means that it does not count towards that limit.
  *
  * A timer needs its key's lock and a timer slot, which limits the type's running timers on a node.
- * A _suspect_ is a timer that may have crashed an earlier primary. It also needs a suspect slot,
- * which isolates it from other work, so that another crash shows the culprit. Each such crash is a
- * _loss_, and a timer with too many is _parked_ until an operator retries it (timer_losses.ts).
+ * A suspect also needs a suspect slot, which isolates it from other work, so that another crash
+ * shows the culprit. Each such crash is a loss, and a timer with too many is parked until an
+ * operator retries it (timer_losses.ts).
  *
  * `#scan` finds the due rows. For a session, `#handle` calls `#handleSession`, which holds the lock
  * and the timer slot, and calls `#fire`. Long waits happen back in `#handle`, without either.

@@ -2,9 +2,9 @@
  * Finds and parks timers that kill their process (plugins/shared/calls/suspects.ts).
  *
  * Such a timer is still due on the next primary, and would crash every host in turn. So each timer
- * has a count of _losses_: the processes that died while it ran. A dead process cannot count, so a
+ * has a count of losses: the processes that died while it ran. A dead process cannot count, so a
  * suspect raises the count in the log before it runs, and its outcome erases it. A timer with too
- * many losses in a row is _parked_: it does not run until an operator retries it.
+ * many losses in a row is parked: it does not run until an operator retries it.
  *
  * Recording costs a commit, so only the timers that may have run during a crash do it: those that
  * were due when this node became the primary, or had failed shortly before.

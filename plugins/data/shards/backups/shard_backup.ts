@@ -1,7 +1,7 @@
 /**
- * The requests with which a backup reads one shard as of a single point in time, its _cut_.
- * The cuts of all shards are consistent because there is a moment at which all shards hold: no
- * change after one cut can have caused a change before another.
+ * The requests with which a backup reads one shard as of a single point in time, its cut. The cuts
+ * of all shards are consistent because there is a moment at which all shards hold: no change after
+ * one cut can have caused a change before another.
  *
  * A backup sends:
  * 1. `hold`, which marks the cut and pauses the effects of later entries. If the disks are full, it

@@ -1,9 +1,9 @@
 /**
- * Stores small rows with neighbouring keys as one row, a _bundle_.
+ * Stores small rows with neighbouring keys as one row, a bundle.
  *
  * Replicating and storing a small row costs nearly the same whatever its size, and neighbours such
- * as the entries of an index mostly change together. An engine names the _stem_, the prefix that
- * such keys share, and otherwise reads and writes them as single rows.
+ * as the entries of an index mostly change together. An engine names the stem, the prefix that such
+ * keys share, and otherwise reads and writes them as single rows.
  *
  * A bundle's key is its stem and `*`. Its value is a flat list in which each _member_ has its
  * _name_, the rest of its key, followed by its value.

@@ -1,7 +1,6 @@
 /**
- * Presents a shard to its engine for the repair after an _accepted loss_: the shard goes on from a
- * copy that lacks rows. It translates stored rows into the engine's keys, and expands each
- * _bundle_, a stored row that holds several small ones, into its members.
+ * Presents a shard to its engine for the repair after an accepted loss. It translates stored rows
+ * into the engine's keys, and expands each bundle into its members.
  */
 import { sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { type DamagedRows, namesIn } from "../repair/damaged_rows.ts";

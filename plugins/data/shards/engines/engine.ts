@@ -1,5 +1,5 @@
 /**
- * The contract of an _engine_: the code of a built-in plugin that keeps its data in shards of its
+ * The contract of an engine: the code of a built-in plugin that keeps its data in shards of its
  * own. It is not public.
  *
  * The plugin declares a type (`PlacedType`), hosts an {@linkcode EngineDefinition} with

@@ -1,6 +1,6 @@
 /**
- * Adapts an _engine_, a plugin's code that serves its own rows on a primary, to the shard
- * runtime. Each of the engine's rows is stored as the state of a session with that key.
+ * Adapts an engine to the shard runtime. Each of the engine's rows is stored as the state of a
+ * session with that key.
  *
  * Towards the runtime, it is the `CallRunner` of a primary: it orders each key's calls, answers
  * retries from stored results, and holds answers until they are committed. Towards the engine, it

@@ -2,8 +2,8 @@
  * One shard of a type on this host, as the replication log sees it.
  *
  * The log hands it committed entries and snapshots, which go to its stored copy. When the log makes
- * this host the primary, it builds the parts that serve calls. They last for that _term_. The
- * public methods implement `ShardState`, which describes them.
+ * this host the primary, it builds the parts that serve calls. They last for that term. The public
+ * methods implement `ShardState`, which describes them.
  */
 import type { Deadlines, PendingMove, ShardPrimary } from "../../../../core/mod.ts";
 import type { ShardLayout } from "../../../shared/shards/layout.ts";

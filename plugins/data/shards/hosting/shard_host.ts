@@ -1,6 +1,5 @@
 /**
- * All types whose shards a node hosts, and the _features_, such as indexes and history, that have
- * registered with them.
+ * All types whose shards a node hosts, and the features that have registered with them.
  *
  * It owns the databases that the types share, creates a `HostedType` for each type, passes requests
  * for their data to request_server.ts, and sums up their health.

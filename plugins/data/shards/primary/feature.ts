@@ -1,6 +1,6 @@
 /**
- * The contract of a _feature_, such as indexes or history, that registers with the shards of a
- * node. The README has an example.
+ * The contract of a feature, such as indexes or history, that registers with the shards of a node.
+ * The README has an example.
  *
  * A feature exists at three levels, each of which creates the next:
  * 1. `ShardFeature`, once for the node. It has the handlers of the feature's requests.

@@ -126,7 +126,7 @@ function addEvents(
 
 /**
  * A timer that was running during the backup must not count as having crashed its host. One that is
- * _parked_, stopped after too many crashes, stays so.
+ * parked stays so.
  */
 function withoutCrashCount(timer: StoredTimer): StoredTimer {
   return isParked(timer) ? timer : withLosses(timer, undefined);

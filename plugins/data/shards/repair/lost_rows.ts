@@ -1,9 +1,8 @@
 /**
  * Writes the lines of the loss report, which tell the operator what is lost or may be out of date.
  *
- * A _salvage_ copies the readable rows out of a damaged file. It leaves _notes_, which are rows
- * too: one for each row that was unreadable, and one for each range in which older versions may be
- * back.
+ * A salvage leaves notes, which are rows too: one for each row that was unreadable, and one for
+ * each range in which older versions may be back.
  */
 import { sessionOfRow } from "@mycnet/protocols/sessions";
 import { destinationOfRow } from "../outbox/outbox_rows.ts";

@@ -1,8 +1,7 @@
 /**
- * Makes a shard's rows consistent after an _accepted loss_, before the shard serves again. No copy
+ * Makes a shard's rows consistent after an accepted loss, before the shard serves again. No copy
  * with all the data is left then, and the shard goes on from an incomplete one. Each such loss
- * gives the shard a new _lineage_, the id of its history, under which the repair's state is
- * recorded.
+ * gives the shard a new lineage, under which the repair's state is recorded.
  *
  * The remaining copy may lack rows that others depend on, such as a session's events or the job
  * behind an index entry. The repair reports what was lost, and has the type's code fix the rest. It

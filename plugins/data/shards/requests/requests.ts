@@ -133,8 +133,8 @@ export interface RecordReads {
 /** The requests of a backup. */
 export interface BackupRequests {
   /**
-   * Starts a _cut_, the point in time that a backup reads, and holds back all later changes.
-   * Returns the ids of the transactions that the cut has as prepared or decided.
+   * Starts a cut, and holds back all later changes. Returns the ids of the transactions that the
+   * cut has as prepared or decided.
    */
   hold(input: Cut & { holdMs: number }): { prepared: string[]; decided: string[]; epoch?: number };
   /** Like `hold`, but writes nothing, and also returns its term. */

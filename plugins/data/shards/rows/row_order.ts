@@ -44,7 +44,7 @@ export const recordMark = '"';
 export const archivedRowsMark = "h";
 
 /**
- * A row that starts with this letter belongs to a _group_, which is its first `groupLength`
+ * A row that starts with this letter belongs to a group, which is its first `groupLength`
  * characters. Memtables and Bloom filters track groups, so a scan within one skips most SSTables.
  */
 export const groupedRowsMark = "x";

@@ -1,7 +1,7 @@
 /**
  * Reads and changes the crash count of a stored timer. A timer whose handler crashes its host would
- * crash every next primary too. So its row counts those _losses_, and after too many the timer is
- * _parked_: it stays stored, but no longer runs.
+ * crash every next primary too. So its row counts those losses, and after too many the timer is
+ * parked: it stays stored, but no longer runs.
  */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 

@@ -2,10 +2,9 @@
  * Owns the databases that hold a node's copies of shards, and opens those copies.
  *
  * Durable types share the file `sessions.db`. On a node without a state folder, an in-memory
- * _stand-in_ takes its place. Each memory-only type has an in-memory database of its own. Before a
- * copy opens, the file is converted from an older format, and _rewritten_ if the node's encryption
- * key, the _state key_, has changed. A damaged database is replaced, so users get it from a
- * function.
+ * database takes its place. Each memory-only type has an in-memory database of its own. Before a
+ * copy opens, the file is converted from an older format, and _rewritten_ if the state key has
+ * changed. A damaged database is replaced, so users get it from a function.
  *
  * A _shrinker_ calls back some time after changes, to merge away deleted rows and return their
  * space. Its `isIdle` argument says that the changes have stopped, so that the work may be
@@ -70,7 +69,7 @@ export class ShardDatabases implements AsyncDisposable {
   /** The database of durable types, once it is open. */
   #file: DiskFile | undefined;
   /** Takes the place of `#file` on a node that has no folder. At most one of the two is set. */
-  #standIn: { readonly database: ShardDatabase; readonly reason: string } | undefined;
+  #fallback: { readonly database: ShardDatabase; readonly reason: string } | undefined;
   #rewrite: KeyRewrite | undefined;
   readonly #stopping = new AbortController();
 
@@ -114,7 +113,7 @@ export class ShardDatabases implements AsyncDisposable {
 
   /** Why durable types are kept in memory, if they are. */
   get whyNoDisk(): string | undefined {
-    return this.#standIn?.reason;
+    return this.#fallback?.reason;
   }
 
   /** Registers a type, and returns the source of its copies. */
@@ -124,7 +123,7 @@ export class ShardDatabases implements AsyncDisposable {
       ? new MemoryFile(this.#budget.bytes, () => type.reopen())
       : undefined;
     const current = memoryFile ? () => memoryFile.current() : this.#openDurable();
-    // Undefined if the rows are in memory: in the type's own database, or in the stand-in.
+    // Undefined if the rows are in memory: in the type's own database, or in the fallback.
     const diskFile = memoryFile ? undefined : this.#file;
     const { changed } = diskFile ? this.#diskShrinker : this.#memoryShrinker;
     if (memoryFile === undefined) this.#durableTypes.add(type);
@@ -160,7 +159,7 @@ export class ShardDatabases implements AsyncDisposable {
   /** Deletes the durable copies that are stored under some names. */
   async erase(isErased: (name: string) => boolean): Promise<void> {
     const { databases } = this.#dependencies;
-    const isOpen = this.#file !== undefined || this.#standIn !== undefined;
+    const isOpen = this.#file !== undefined || this.#fallback !== undefined;
     if (!isOpen && !databases.exists(fileName)) return;
     const current = this.#openDurable();
     // A conversion may be stuck for lack of space. It then erases the shards itself, to make room.
@@ -181,11 +180,11 @@ export class ShardDatabases implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.stopShrinking();
-    await using _database = this.#file ?? this.#standIn?.database;
+    await using _database = this.#file ?? this.#fallback?.database;
   }
 
   /**
-   * Opens the file or its stand-in, if necessary. Returns a function that gets the current
+   * Opens the file or its fallback, if necessary. Returns a function that gets the current
    * database.
    */
   #openDurable(): () => ShardDatabase {
@@ -193,8 +192,8 @@ export class ShardDatabases implements AsyncDisposable {
     // The first choice between the two is final.
     const reason = this.#file ? undefined : this.whyNoDisk ?? databases.unavailable;
     if (reason !== undefined) {
-      this.#standIn ??= { database: openInMemory(this.#budget.bytes), reason };
-      const { database } = this.#standIn;
+      this.#fallback ??= { database: openInMemory(this.#budget.bytes), reason };
+      const { database } = this.#fallback;
       return () => database;
     }
     this.#file ??= new DiskFile({
@@ -239,8 +238,8 @@ export class ShardDatabases implements AsyncDisposable {
   }
 
   async #shrinkMemory(isIdle: boolean): Promise<void> {
-    if (this.#standIn !== undefined) {
-      await this.#freeDeletedRows(this.#standIn.database, this.#durableTypes, isIdle);
+    if (this.#fallback !== undefined) {
+      await this.#freeDeletedRows(this.#fallback.database, this.#durableTypes, isIdle);
     }
     for (const [type, file] of this.#memoryFiles) {
       await this.#freeDeletedRows(file.current(), [type], isIdle);
@@ -265,7 +264,7 @@ export class ShardDatabases implements AsyncDisposable {
   get #memoryDatabases(): ShardDatabase[] {
     if (this.#stopping.signal.aborted) return [];
     const databases = Array.from(this.#memoryFiles.values(), (it) => it.current());
-    return this.#standIn === undefined ? databases : [...databases, this.#standIn.database];
+    return this.#fallback === undefined ? databases : [...databases, this.#fallback.database];
   }
 }
 

@@ -1,6 +1,6 @@
 /**
- * Makes retries safe. A _receipt_ is a call's result, stored in the same log entry as its changes.
- * A retry of the call gets that result instead of running again.
+ * Makes retries safe. A receipt is a call's result, stored in the same log entry as its changes. A
+ * retry of the call gets that result instead of running again.
  */
 import type { Receipt } from "@mycnet/protocols/sessions";
 import { type SessionCallContext, sessionLimits } from "../../../../core/mod.ts";

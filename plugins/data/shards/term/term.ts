@@ -8,7 +8,7 @@
  *
  * A change is `append`ed to the log and the overlay. Once it is committed, `apply` moves it from
  * the overlay to the copy and tells the term's _parts_, such as the outbox and the indexes. A
- * change may carry a _receipt_: its call's result, which a retry gets instead of running again.
+ * change may carry a receipt.
  *
  * What a term may do:
  * - `isOpen`: it has not ended, and is not about to move. The other two need this.

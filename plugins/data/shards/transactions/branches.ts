@@ -1,14 +1,13 @@
 /**
  * The coordinator's side of `tx.session`.
  *
- * A _branch_ is the part of one transaction attempt that runs on one shard. It sends the body's
- * calls to that shard one at a time, and later the steps of two-phase commit as _control_ calls
- * (wire.ts). shard_participant.ts is the other side.
+ * A branch sends the body's calls to its shard one at a time, and later the steps of two-phase
+ * commit as _control_ calls (wire.ts). shard_participant.ts is the other side.
  *
- * Until a branch is prepared, it exists only in the memory of one _term_, a node's time as the
- * shard's primary. Each call's header tells the primary what this side has seen, so that it notices
- * a lost branch. The body then runs again. One branch may be the _decider_: its shard commits its
- * changes and stores the transaction's outcome in one step.
+ * Until a branch is prepared, it exists only in the memory of one term. Each call's header tells
+ * the primary what this side has seen, so that it notices a lost branch. The body then runs again.
+ * One branch may be the decider: its shard commits its changes and stores the transaction's outcome
+ * in one step.
  *
  * The file reads in the order of a call: `transactionalSessions` builds `tx.session`, `callBranch`
  * finds or starts the shard's branch, and `ShardBranch` sends the call. The transactions plugin

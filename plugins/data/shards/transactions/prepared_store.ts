@@ -7,7 +7,7 @@
  * - `c<n>` is a ring with the ids of the latest commits that Raft has decided. They are the
  *   evidence of those commits if the coordination store is restored from a backup.
  *
- * A transaction is decided either by one of its shards, the _decider_, or by Raft. On the decider,
+ * A transaction is decided either by one of its shards, the decider, or by Raft. On the decider,
  * the steps are `decide` and later `forget`. On any other shard they are `prepare`, and then
  * `commit` or `abort`.
  */

@@ -1,8 +1,8 @@
 /**
  * Lets the new shards of a resharding answer for transactions that the old shards were to decide.
  *
- * Each new shard stores the _lineages_ (history ids) of the shards that were replaced. Two
- * questions may still arrive for those:
+ * Each new shard stores the lineages of the shards that were replaced. Two questions may still
+ * arrive for those:
  * - A participant elsewhere asks for a decision. Aborts are not stored, and a shard is replaced
  *   only once it holds no decision to commit, so the answer is "aborted".
  * - A coordinator repeats its request to commit. The new shards have all call results of the old

@@ -1,10 +1,10 @@
 /**
  * A shard's primary as a participant in two-phase commit. branches.ts is the coordinator's side.
  *
- * A _branch_ is one transaction's work on this shard. Until it is prepared, it exists only in this
- * term's memory: its locks, and its changes as an overlay on the shard's rows. Preparing replicates
- * both (prepared_store.ts), so that the next primary can restore them. One shard may be the
- * transaction's _decider_. It skips the prepare: its changes and the decision are one log entry.
+ * Until a branch is prepared, it exists only in this term's memory: its locks, and its changes as
+ * an overlay on the shard's rows. Preparing replicates both (prepared_store.ts), so that the next
+ * primary can restore them. One shard may be the transaction's decider. It skips the prepare: its
+ * changes and the decision are one log entry.
  *
  * A branch starts at most once, or a late duplicate of its first call could start it again and read
  * other data. So a branch that has ended without a decision can never commit. To ensure that, the
@@ -12,9 +12,7 @@
  * this term, and otherwise in the log. A call is _bound_ if its header names a term: no other term
  * accepts it, so no other needs its mark.
  *
- * A _term_ is one node's time as the shard's primary. A _lineage_ identifies the shard's history,
- * and changes when data is lost or resharded. An _xid_ is a transaction's global id. _Recovery_ is
- * the service that finishes the transactions of failed coordinators.
+ * _Recovery_ is the service that finishes the transactions of failed coordinators.
  *
  * Each call's header (wire.ts) has its `number` in the branch, the `previous` call that may have
  * run here (0 for none), and how many have `succeeded`. The branch keeps the same counts. If they

@@ -4,9 +4,6 @@
  * A transaction's calls to one shard are sent one at a time, each with a header in
  * `SessionCall.transaction`. The steps of the commit are calls of one more method of the session
  * type, so its routing, retries and access rules apply to them too.
- *
- * A _branch_ is a transaction's work on one shard, and its _xid_ is its global id. A _term_ is one
- * node's time as the primary. A _lineage_ identifies the shard's history, and changes with a loss.
  */
 import { isTransactionId, maxShardXidLength } from "@mycnet/protocols/transactions";
 import { z } from "zod";

@@ -3,7 +3,7 @@
  *
  * Each unfinished run of a backup is replayed in a dry run, which executes no step, with the checks
  * that a host would apply. A step that the new code adds has no stored result, so it gets a made-up
- * one, a _placeholder_ (../run/dry_run.ts). A finding says that the run would block, fail or run a
+ * one, a placeholder (../run/dry_run.ts). A finding says that the run would block, fail or run a
  * new step.
  */
 import {

@@ -2,8 +2,8 @@
  * Takes the starts and signals that sessions' handlers and transactions send.
  *
  * Such a _message_ must take effect only if its sender commits. A handler's messages are stored
- * with its change, and its shard delivers them later (a transactional outbox). A transaction
- * _stages_ its messages as a session in the run's shard. ../host/deliveries.ts applies both kinds.
+ * with its change, and its shard delivers them later (a transactional outbox). A transaction stages
+ * its messages as a session in the run's shard. ../host/deliveries.ts applies both kinds.
  */
 import { decode } from "@mycnet/protocols/codec";
 import { shardOfKey } from "@mycnet/protocols/replication/keys";

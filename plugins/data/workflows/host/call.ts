@@ -4,7 +4,7 @@
  *
  * During a deploy, a request may need a version or a signal that this node lacks. The shard then
  * moves to a newer host while the caller retries. If the value cannot wait for that, it is stored
- * _unparsed_, and parsed once the code is there (../state/sent_values.ts).
+ * unparsed, and parsed once the code is there (../state/sent_values.ts).
  *
  * The policy is asked in three ways, besides the server's own check of the call:
  * - `authorizeHost`: the caller must be allowed to host the workflow.

@@ -2,9 +2,9 @@
  * Notices when the workflow of a run's child is restored or loses data.
  *
  * A parent waits for its child to report its end, but a restored child may have forgotten its
- * parent. So a shard polls the _histories_ of each child workflow's shards, the ids that change in
- * a restore. Their hash, with the shard's own history, is that workflow's _epoch_. When the epoch
- * changes, a sweep makes the parents send their children's starts again (sweep.ts).
+ * parent. So a shard polls the histories of each child workflow's shards. Their hash, with the
+ * shard's own history, is that workflow's epoch. When the epoch changes, a sweep makes the parents
+ * send their children's starts again (sweep.ts).
  */
 import { backOff, withoutCallContext } from "../../../../core/mod.ts";
 import type { ChildWatch, TaskOwner } from "../run/task.ts";

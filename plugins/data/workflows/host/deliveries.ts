@@ -1,12 +1,10 @@
 /**
  * Applies the _messages_ that other commits send to a shard's runs: starts and signals.
  *
- * A transaction _stages_ its messages as a row in this shard, and they are applied after its
- * commit. A session's handler stores its messages in an _outbox_, which delivers numbered batches
- * until they are acknowledged. In both cases the sender has already committed, so a message cannot
- * be refused: it waits, is stored unparsed, or is dropped with a log line.
- *
- * A value is stored _unparsed_ if this node lacks the code to read it, as during a deploy.
+ * A transaction stages its messages as a row in this shard, and they are applied after its commit.
+ * A session's handler stores its messages in an outbox, which delivers numbered batches until they
+ * are acknowledged. In both cases the sender has already committed, so a message cannot be refused:
+ * it waits, is stored unparsed, or is dropped with a log line.
  *
  * A caller must see the messages that it has committed. So a request first waits for those that may
  * still be on their way (`beforeRequest`).

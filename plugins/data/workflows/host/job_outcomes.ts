@@ -5,7 +5,7 @@
  * A step registers with its job's queue, and attaches a _tag_ that names the step. A feed
  * (job_feed.ts) fetches the outcomes with their tags, and each is stored in its step as a `reply`.
  *
- * A restore of the queue or of this shard may lose a registration. So each queue has an _epoch_,
+ * A restore of the queue or of this shard may lose a registration. So each queue has an epoch,
  * which changes then, and a step registers again in each epoch (sweep.ts).
  */
 import { withoutCallContext } from "../../../../core/mod.ts";

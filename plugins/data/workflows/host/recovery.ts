@@ -5,8 +5,7 @@
  * skip gives the stuck steps an error as their outcome. Each step is saved on its own, so a crash
  * midway is harmless.
  *
- * A _stuck_ run waits for an operator, and a _blocked_ one for other code. A step's `order` is the
- * number of its outcome within the run.
+ * A step's `order` is the number of its outcome within the run.
  */
 import { CallError } from "../../../../core/mod.ts";
 import {

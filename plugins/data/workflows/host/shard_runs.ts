@@ -9,9 +9,8 @@
  * One timer drives the ticks. They also retry blocked runs after a deploy, and delete what has
  * expired.
  *
- * A _blocked_ run needs other code, and a _stuck_ one an operator. A _suspect_ is work that may
- * have crashed a host, and needs one of the node's few slots. A _sweep_ follows a restore, and
- * wakes the runs whose jobs or children may no longer report their ends.
+ * A _sweep_ follows a restore, and wakes the runs whose jobs or children may no longer report their
+ * ends.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import {

@@ -1,6 +1,6 @@
 /**
  * Finds the runs to which a prepared transaction sends starts or signals. The transaction has
- * _staged_ those messages in a row, and a request about such a run waits for its outcome
+ * staged those messages in a row, and a request about such a run waits for its outcome
  * (deliveries.ts).
  */
 import { decode } from "@mycnet/protocols/codec";

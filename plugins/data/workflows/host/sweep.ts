@@ -4,9 +4,9 @@
  * A run leaves memory while it waits, and relies on the job's queue or the child to report the end.
  * If either side goes back in time, that report may never come. So:
  *
- * 1. Each shard has a _history_, an id that changes when it is restored or loses data.
- * 2. A queue or a child's workflow gets a new _epoch_ when the history of either side changes. A
- *    step records the epoch in which it was sent.
+ * 1. Each shard has a history, an id that changes when it is restored or loses data.
+ * 2. A queue or a child's workflow gets a new epoch when the history of either side changes. A step
+ *    records the epoch in which it was sent.
  * 3. A _sweep_ then goes through all waiting runs, and wakes those with a step of another epoch.
  * 4. Those steps are sent again.
  */

@@ -2,7 +2,7 @@
  * Finds the work that may have crashed a shard's previous primary.
  *
  * A step or a body that kills its process would kill each new primary in turn. So after a crash,
- * the steps that were running count a _loss_, and the bodies that may have been running are
+ * the steps that were running count a loss, and the bodies that may have been running are
  * _watched_: they record their start before they run (../run/body_watch.ts). Work with repeated
  * losses is isolated, and then set aside (plugins/shared/calls/suspects.ts).
  */

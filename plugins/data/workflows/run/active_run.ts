@@ -5,7 +5,7 @@
  *
  * - It gives the body the next stored outcome (replay.ts), until the body has had them all.
  * - It then _plans_ (`#plan`): it checks that the code still fits the stored steps, stores the new
- *   steps, and starts the _tasks_ that are due. A task is a step or its undo (task.ts).
+ *   steps, and starts the tasks that are due.
  *
  * A task that ends wakes the loop. When no task is in flight or due, the run leaves the state
  * `running`, and its shard drops it from memory.
@@ -13,9 +13,6 @@
  * When the body ends or the run is cancelled, the run gets an `ending`. It then waits for the tasks
  * that it still needs, and after a failure or a cancellation undoes its steps in reverse order. The
  * ending is then _settled_, and `#finish` stores the final state.
- *
- * A _turn_ is the body's execution from one outcome to its next wait. A run that cannot go on is
- * _blocked_ if it needs other code, and _stuck_ if it needs an operator.
  *
  * The loop's calls, from the top:
  *

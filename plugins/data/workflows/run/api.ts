@@ -2,7 +2,7 @@
  * The `run` object that a workflow's body gets. Its methods check their arguments, and describe
  * each step to the replay (replay.ts), which returns a promise of the step's outcome.
  *
- * A body may call them only during a _turn_: while it runs on from an outcome that the replay has
+ * A body may call them only during a turn: while it runs on from an outcome that the replay has
  * given it. A call at any other time could not be replayed, and blocks the run. Steps without a
  * name of their own, such as waits for signals, are numbered: `@<kind>#<count>`.
  *

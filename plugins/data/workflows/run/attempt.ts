@@ -3,7 +3,7 @@
  *
  * An attempt is committed to the log before its function is called (write-ahead). So a new primary
  * knows of every attempt that may have taken effect: its `progress.node` is still set. An attempt
- * that may have crashed earlier hosts first waits for a slot for such _suspects_.
+ * that may have crashed earlier hosts first waits for a slot for such suspects.
  */
 import { inContext, parseDuration, textOf, transactionLimits } from "../../../../core/mod.ts";
 import { parseTraceparent } from "../../../shared/calls/tracing.ts";

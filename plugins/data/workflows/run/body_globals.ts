@@ -2,8 +2,8 @@
  * Wraps the globals through which a replay could differ from the body's first execution.
  *
  * A body is an ordinary function, without a sandbox. So the wrappers look at the async context.
- * While a body itself is running (in a _turn_, outside its steps and `detached`), the clock shows
- * the run's recorded time, a random number ends the body, and `Promise.race` tells the run which
+ * While a body itself is running (in a turn, outside its steps and `detached`), the clock shows the
+ * run's recorded time, a random number ends the body, and `Promise.race` tells the run which
  * promises have lost. All other code gets the original behaviour.
  *
  * The wrappers are never removed, since a library may have wrapped them in turn.

@@ -2,7 +2,7 @@
  * A replay on copies of a run's rows, to see which steps a changed body would reach. It runs no
  * step, and stores, sends and logs nothing.
  *
- * A step without a stored outcome can be given a made-up result, a _placeholder_, so that the body
+ * A step without a stored outcome can be given a made-up result, a placeholder, so that the body
  * goes on past it. renames.ts and ../check/ use this.
  */
 import { isUnstored, type RunRecord, type StepRecord } from "../state/records.ts";

@@ -1,8 +1,7 @@
 /**
  * The methods of `run` that create no step: `cancel`, `setStatus`, `emit`, and a signal's `reply`
  * and `refuse`. They check their arguments, and note their effects for the run to carry out
- * (effects.ts). A _turn_ is the body's execution from one outcome to its next wait, and has that
- * outcome's number.
+ * (effects.ts).
  */
 import { shorten } from "@mycnet/protocols/text";
 import { didYouMean, invalidOption } from "../../../../core/mod.ts";

@@ -2,10 +2,9 @@
  * What a body does without a step: it sets its status, emits events, replies and cancels steps.
  *
  * Every replay makes these calls again, but each must take effect once. So a replay only collects
- * them, and its run carries them out (publishing.ts). Events belong to a _turn_, the body's
- * execution from one outcome to its next wait. The run stores the last turn that it has published,
- * and a replay skips the events up to it. A status is stored if it differs from the stored one, and
- * a reply only once.
+ * them, and its run carries them out (publishing.ts). Events belong to a turn. The run stores the
+ * last turn that it has published, and a replay skips the events up to it. A status is stored if it
+ * differs from the stored one, and a reply only once.
  */
 import { MycnetError, workflowLimits } from "../../../../core/mod.ts";
 import type { Task } from "./task.ts";

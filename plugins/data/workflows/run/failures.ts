@@ -3,14 +3,13 @@
  *
  * An error that reaches the body may undo the whole run, so an outage alone must never send one:
  *
- * - A task without `attempts` is retried for 12 hours, and is then _stuck_: it waits for an operator.
+ * - A task without `attempts` is retried for 12 hours, and is then stuck: it waits for an operator.
  * - The error goes to the body if it forbids a retry, or if the step's `attempts` are used up.
  * - Even then the task is stuck if it is an undo, or if its effect is _uncertain_ and matters: it has
  *   an undo, or is a transaction.
  *
- * A _task_ is a step or its undo. A _loss_ is an attempt during which the host crashed. A task with
- * several in a row is a _suspect_, and runs apart from others. If it crashes a host even then, it
- * is _set aside_: it becomes stuck too.
+ * A task with several losses in a row is a suspect, and runs apart from others. If it crashes a
+ * host even then, it is set aside: it becomes stuck too.
  */
 import { shorten } from "@mycnet/protocols/text";
 import {

@@ -5,9 +5,9 @@
  * request is repeated with a backoff until it is accepted, which `sent` records. The target reports
  * its end by itself, so the run can leave memory meanwhile. A later request may cancel it.
  *
- * A restore may make the target forget that. So the step records the target's _epoch_, which
- * changes with each restore, and is _watched_ only while that is current. Otherwise it sends its
- * request again.
+ * A restore may make the target forget that. So the step records the target's epoch, which changes
+ * with each restore, and is _watched_ only while that is current. Otherwise it sends its request
+ * again.
  *
  * So `step.sent` goes from undefined to `"start"`, and perhaps to `"cancel"`. The end of a request
  * is not the step's outcome: that arrives later, as `step.reply`.

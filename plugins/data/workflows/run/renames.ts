@@ -143,7 +143,7 @@ export class RenameGuard {
   }
 }
 
-/** True if a step has had an effect, or may have. A repair's stand-in for a lost row has not. */
+/** True if a step has had an effect, or may have. A repair's placeholder for a lost row has not. */
 function hasActed(step: StepRecord): boolean {
   if (!hasEffects(step)) return false;
   return step.isUncertain === true || (step.attempts > 0 && mayHaveEffect(step));

@@ -1,7 +1,7 @@
 /**
  * Runs a workflow's body against its stored steps.
  *
- * The body advances in _turns_: it gets one outcome, and runs until its microtasks have ended. Each
+ * The body advances in turns: it gets one outcome, and runs until its microtasks have ended. Each
  * outcome has an _order_, its number in the run. A first execution and a replay get the same
  * decoded outcomes in the same order, so they cannot differ, even in a race.
  *

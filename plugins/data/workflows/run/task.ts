@@ -1,10 +1,9 @@
 /**
  * The types and helpers that the parts of a running workflow share.
  *
- * A _task_ is the unit that a run schedules: a step that the body has reached, or the _undo_ of
- * such a step in a rollback. It joins what the body says about the step (`StepSpec`) with what is
- * stored (`StepRecord`). The other interfaces are the views that a task has of its run, shard and
- * node.
+ * A task is the unit that a run schedules: a step that the body has reached, or the undo of such a
+ * step in a rollback. It joins what the body says about the step (`StepSpec`) with what is stored
+ * (`StepRecord`). The other interfaces are the views that a task has of its run, shard and node.
  *
  * A task's `abort` gives up its attempt at once. Its `interrupt` only asks the attempt to stop, and
  * the outcome still counts.

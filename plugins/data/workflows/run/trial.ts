@@ -1,6 +1,6 @@
 /**
  * A _trial_ finds out whether a changed body still reaches some stored steps (see renames.ts). It
- * is a dry run in which each step without an outcome gets a made-up result, a _placeholder_.
+ * is a dry run in which each step without an outcome gets a made-up result, a placeholder.
  */
 import type { StepRecord } from "../state/records.ts";
 import { hasEffects } from "./changes.ts";

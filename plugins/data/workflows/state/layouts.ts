@@ -88,7 +88,7 @@ export const stepLayout: RowLayout<StepRecord> = new RowLayout<StepRecord>("step
 });
 
 /**
- * A _bundle_ stores the rows that share a key prefix (the `stem`) as one row, which saves writes:
+ * These rows are bundled, by their stem:
  * - ten steps of a run;
  * - the index entries of the runs that began to run in the same 1.3 s;
  * - those of the runs that completed in the same 36 ms. This span is shorter because such entries

@@ -6,7 +6,6 @@
  *
  * Three counters of a step are easily confused: `attempts` counts the tries of its function,
  * `retries` an operator's commands to run it again, and `round` the changes of its idempotency key.
- * A _loss_ is a crash of the host while a step or a body was running.
  */
 import type { RunState, StepInfo } from "../../../../core/mod.ts";
 import { lossLimits } from "../../../shared/calls/suspects.ts";

@@ -3,8 +3,8 @@
  *
  * A schema strips the fields that it does not know, and the sender may have newer code than the
  * run. So each value comes with the `fields` that its sender declares. It is parsed on arrival only
- * if the run's code has them all. Otherwise it is stored _unparsed_, and the run blocks when it
- * needs the value, until code with those fields is hosted.
+ * if the run's code has them all. Otherwise it is stored unparsed, and the run blocks when it needs
+ * the value, until code with those fields is hosted.
  *
  * The fields are checked again at each read, because a rollback or `continueAsNew` may have changed
  * the run's code.

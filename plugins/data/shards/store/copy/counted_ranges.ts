@@ -1,7 +1,6 @@
 /**
- * Caches row counts for ranges within a _group_: the rows that share a key prefix, such as the
- * entries for one value of an index. A write drops the cached range that contains its key, so a
- * count rereads only what has changed.
+ * Caches row counts for ranges within a group. A write drops the cached range that contains its
+ * key, so a count rereads only what has changed.
  *
  * A stored counter would instead need a read for each write, to tell a new row from an existing
  * one.

@@ -1,6 +1,5 @@
 /**
- * Remembers runs of tombstones, so that scans skip them. It does so within a _group_: the rows that
- * share a key prefix, such as the entries for one value of an index.
+ * Remembers runs of tombstones within a group, so that scans skip them.
  *
  * A tombstone stays until a flush and a merge remove it. In an index of open tasks, tombstones
  * gather at the start, where every query would read them again. Scans record the runs that they

@@ -1,5 +1,5 @@
 /**
- * Keeps a shard readable as of one log entry, the _cut_ of a backup, while it goes on changing.
+ * Keeps a shard readable as of one log entry, the cut of a backup, while it goes on changing.
  *
  * Before a row first changes after the cut, its old value is saved as another row (copy-on-write).
  * A _marker_ row says which cut is active. All these rows are replicated like any other, so they

@@ -1,5 +1,5 @@
 /**
- * The _cut_, or point in time, of a backup that writes nothing, for a cluster whose disks are full.
+ * The cut of a backup that writes nothing, for a cluster whose disks are full.
  *
  * The cut is the shard's committed state, so it has every acknowledged change. If a row changes
  * later, its old value is kept in memory. Unlike the cut of cut_rows.ts, it ends with the term.

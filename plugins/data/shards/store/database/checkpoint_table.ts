@@ -1,7 +1,7 @@
 /**
- * Stores a shard's _checkpoint_ in the SQLite table `shards`: the last log entry that its stored
- * rows reflect, and its saved call results. A checkpoint is read in the shape of a `StoredRow`, so
- * that it can share the code for checksums and encryption.
+ * Stores a shard's checkpoint in the SQLite table `shards`: the last log entry that its stored rows
+ * reflect, and its saved call results. A checkpoint is read in the shape of a `StoredRow`, so that
+ * it can share the code for checksums and encryption.
  */
 import type { SqlBatch } from "../../../../../core/mod.ts";
 import type { StoredRow } from "./checksums.ts";

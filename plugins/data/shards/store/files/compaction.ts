@@ -3,8 +3,7 @@
  *
  * A write does not know the size of the row that it replaces, so the merges after a flush go by
  * numbers of rows. They miss a few large dead rows among many small live ones. This pass measures
- * the _partitions_, the key ranges of a shard's LSM tree, that may be _sparse_ in that way, and
- * merges those that are.
+ * the partitions that may be _sparse_ in that way, and merges those that are.
  */
 import type { Host } from "../../../../../core/mod.ts";
 import type { ShardDatabase } from "../database/database.ts";

@@ -1,7 +1,7 @@
 /**
- * Re-encrypts the whole database when the _state key_, the node's key for data at rest, has
- * changed. If that key is `none`, it decrypts the database. Each shard notes the ids of the keys
- * that its rows may be under, and the id "" stands for plaintext.
+ * Re-encrypts the whole database when the state key has changed. If that key is `none`, it decrypts
+ * the database. Each shard notes the ids of the keys that its rows may be under, and the id ""
+ * stands for plaintext.
  */
 import { errorFields, type Logger, textOf } from "../../../../../core/mod.ts";
 import {

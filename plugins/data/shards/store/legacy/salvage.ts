@@ -1,7 +1,7 @@
 /**
  * Copies the readable rows out of a database that turned out to be damaged while it was converted
  * from the old format. Each shard is then either in the old plain table or in its new LSM tree. In
- * place of an unreadable row, the copy gets a _note_ of its key, from which the loss is reported.
+ * place of an unreadable row, the copy gets a note of its key, from which the loss is reported.
  */
 import type { StoredRow } from "../database/checksums.ts";
 import { type ShardDatabase, unlessDamaged } from "../database/database.ts";

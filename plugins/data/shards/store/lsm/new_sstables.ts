@@ -1,8 +1,7 @@
 /**
  * Builds the SSTables that a flush or a merge adds to a tree. Rows are copied as bytes, without
- * being decoded. A tree's keys are divided into ranges, its _partitions_, each named by its first
- * possible key, `low`. An SSTable never spans two, so the rows are cut at their bounds. An SSTable
- * with a new `low` starts a new partition.
+ * being decoded. Each partition is named by its first possible key, `low`. An SSTable never spans
+ * two, so the rows are cut at their bounds. An SSTable with a new `low` starts a new partition.
  *
  * A flush sorts its rows into one run (`oneRun`), cuts that by partition (`byPartition`), and
  * builds each part (`buildForPartition`). A `maxBytes` of Infinity means that the rows must stay in

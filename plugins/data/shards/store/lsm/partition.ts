@@ -1,6 +1,5 @@
 /**
- * A _partition_ is a range of a shard's keys with its own stack of SSTables. This file decides when
- * they are merged (the compaction policy).
+ * Decides when the SSTables of a partition are merged (the compaction policy).
  *
  * A merge never leaves its partition. So it takes a few megabytes at any size of the shard, and a
  * range that does not change is not written again. The policy is size-tiered:

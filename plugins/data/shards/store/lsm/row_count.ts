@@ -1,6 +1,5 @@
 /**
- * Counts the live rows of a _partition_, a key range with its own stack of SSTables, without
- * reading most of them.
+ * Counts the live rows of a partition without reading most of them.
  *
  * A write does not know whether its row is new, so no counter is stored. But SSTables never change,
  * so a count of an SSTable together with all older ones stays true, and is cached. The next count

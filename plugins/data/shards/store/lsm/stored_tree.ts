@@ -3,7 +3,6 @@
  * replaces that with each flush or merge, in one SQLite transaction for the blocks and the
  * manifest, which lists the SSTables.
  *
- * The keys are divided into _partitions_ of a few megabytes, each with its own stack of SSTables.
  * Long reads and merges take one partition at a time. They fetch its blocks in the background and
  * _pin_ them, so that the synchronous cursors find them in memory.
  *

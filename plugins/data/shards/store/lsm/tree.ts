@@ -2,9 +2,7 @@
  * One version of a shard's log-structured merge tree (O'Neil et al., 1996), and the reads on it. A
  * flush or a merge makes a new version.
  *
- * The keys are divided into _partitions_. Each starts at its key `low`, and has its own stack of
- * SSTables, newest first. _Records_ are the rows of sessions. A _group_ is the rows that share a
- * key prefix, and Bloom filters track groups as well as keys.
+ * Each partition starts at its key `low`, and has its own stack of SSTables, newest first.
  */
 import { hashText } from "@mycnet/protocols/balancing";
 import type { StoredRow } from "../database/checksums.ts";

@@ -1,7 +1,6 @@
 /**
- * The key cache: keeps the keys of small _groups_ in memory, so that an index query searches no
- * SSTable. A group is the rows that share their first `groupLength` characters, such as the entries
- * for one value of an index.
+ * The key cache: keeps the keys of small groups in memory, so that an index query searches no
+ * SSTable.
  *
  * Each write updates the cache, so it is never stale. It approximates LRU with two generations. A
  * group that is read moves to the young one. When that has taken half of the host's budget, the old

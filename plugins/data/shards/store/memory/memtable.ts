@@ -5,8 +5,8 @@
  * blocks (replication/bulk_entry.ts). Those stay encoded, so that a flush can store them as they
  * are, unless a write or a scan needs their rows.
  *
- * Two sorted lists of keys are built on first use and then kept current: one for each _group_, the
- * rows that share a prefix in an index, and one of the _records_, the main rows of sessions.
+ * Two sorted lists of keys are built on first use and then kept current: one for each group, and
+ * one of the records.
  */
 import type { Row } from "@mycnet/protocols/sessions";
 import { findInBlock, RowCursor, searchKey } from "../lsm/block.ts";

@@ -1,7 +1,5 @@
 /**
- * The rows in which a shard records an _accepted loss_: it goes on without some of its data. A
- * _salvage_ copies the readable rows out of a damaged file, and a _repair_ then makes them
- * consistent.
+ * The rows in which a shard records an accepted loss.
  *
  * | row            | meaning                                                       |
  * |----------------|---------------------------------------------------------------|

@@ -6,7 +6,7 @@
  * - If the journal still has all entries, replaying them restores the shard.
  * - Otherwise the copy no longer matches its journal, and is rebuilt from the other hosts.
  * - If no other copy exists, an operator must accept the loss. The repair then needs the keys of
- *   the unreadable rows, so the salvage stores a _note_ for each (loss_rows.ts).
+ *   the unreadable rows, so the salvage stores a note for each (loss_rows.ts).
  */
 import { encode } from "@mycnet/protocols/codec";
 import type { CheckpointTable } from "../database/checkpoint_table.ts";

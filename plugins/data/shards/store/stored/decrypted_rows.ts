@@ -1,7 +1,7 @@
 /**
  * The encryption layer over a shard's stored rows (stored_rows.ts): it encrypts writes and decrypts
- * reads. Without a _state key_, the node's key for data at rest, values pass through unchanged. The
- * keys of rows are never encrypted. To _seal_ is to encrypt.
+ * reads. Without a state key, values pass through unchanged. The keys of rows are never encrypted.
+ * To _seal_ is to encrypt.
  *
  * After a key rotation, rows are under several keys. So the shard's checkpoint has a _key note_
  * that lists them all. `open` adds the current key before any row uses it, and `rewrite` removes
