@@ -231,7 +231,7 @@ export class ShardRecovery {
     const mayHaveHadData = definition.durability === "disk" && await records.mayLackRecords(signal);
     if (records.get(number) !== undefined) return false;
     if (!mayHaveHadData) return await this.#startAsOnlyMember(view, "emptyState");
-    // A placeholder. Its only member is lost, so the shard reports lost data and does not start empty.
+    // A placeholder. Its only member is lost, so the shard reports a loss and does not start empty.
     return await records.write(number, {
       version: 1,
       epoch: 1,
