@@ -79,8 +79,8 @@ engineTest("a write is refused for its schema, revision, form or token", async (
   assert.match((await set("api", "hello")).err, /value: not valid JSON.*--string/s);
   assert.match((await set("api", "1", "--expect", "")).err, /expect: must be a revision/);
   assert.match((await set("", "1")).err, /key: must be 1 to 256/);
-  assert.match((await set("api")).err, /takes <store> <key> <value>/);
-  assert.match((await set("api", "1", "--all")).err, /does not take --all/);
+  assert.match((await set("api")).err, /expected <store> <key> <value>/);
+  assert.match((await set("api", "1", "--all")).err, /--all: applies only to store list/);
   assert.match((await set("big", "x".repeat(1 << 20), "--string", "--force")).err, /1048576/);
 
   const asViewer = (line: string) => cli(["store", ...line.split(" ")], terminal(viewer));
