@@ -7,7 +7,12 @@
  * - An option that some lines name is refused with the subcommands of the other lines.
  */
 import { didYouMean, MycnetError } from "../core/mod.ts";
-import type { Command } from "./command.ts";
+
+/** The parts of a command that say what it takes. */
+interface Command {
+  readonly usage: readonly string[];
+  readonly options: Readonly<Record<string, { readonly type: string }>>;
+}
 
 /** One usage line. */
 interface Form {

@@ -1,5 +1,6 @@
 /** What depends on a node, and how it moves to other nodes before a stop, a drain or a leave. */
 import { type Slot, slot } from "../kernel/plugin.ts";
+import type { NodeReport } from "./node.ts";
 
 /** How long a node will be away: for a restart, or for good. */
 export type Absence = "short" | "permanent";
@@ -116,6 +117,8 @@ export interface Holder {
    * goes on once the returned list is empty, so that must leave out endless work.
    */
   quiesce?(signal: AbortSignal, wait: RestartWait): WorkList | Promise<WorkList>;
+  /** Counts the work that is no call, so that a rolling restart stops at code that fails it. */
+  outcomes?(): NonNullable<NodeReport["methods"]>;
   /**
    * Ends its work or moves its holdings. The operation waits for the promise, which must settle
    * within `timeoutMs`. A rejection refuses a leave, while a stop or drain logs it and goes on. It

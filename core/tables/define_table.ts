@@ -106,8 +106,10 @@ function describeChanges(record: JsonSchema): JsonSchema {
   const { required = [], ...schema } = record;
   if (!isPlain(schema.properties)) return schema;
   const properties = Object.entries(schema.properties).map(([name, field]) => {
-    const isOptional = !(required as string[]).includes(name) && !("default" in Object(field));
-    return [name, isOptional ? { anyOf: [field, { type: "null" }] } : field];
+    // An update keeps a field that it leaves out, so no default applies.
+    const { default: fallback, ...changed } = Object(field);
+    const isOptional = !(required as string[]).includes(name) && fallback === undefined;
+    return [name, isOptional ? { anyOf: [changed, { type: "null" }] } : changed];
   });
   return { ...schema, properties: Object.fromEntries(properties) };
 }

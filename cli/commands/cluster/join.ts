@@ -527,7 +527,7 @@ export const join: Command = defineCommand({
     "Pass the token from `mycnet invite` as an argument or in MYCNET_JOIN_TOKEN. It is sent only to a\n" +
     "verified full node of its cluster. After a failure, run the same command again: the token is\n" +
     "bound to this machine from its first use. On a machine that has already joined the command\n" +
-    "only renews an expired certificate, so it is safe in a boot script.\n\n" +
+    "only renews an expired certificate and saves its options, so it is safe in a boot script.\n\n" +
     "Keys are written to the state folder. The seeds, and the advertised address if the machine is\n" +
     "behind NAT, are written to the `mycnet` key of deno.json. The admitting node tries to connect\n" +
     "back. If it cannot, a worker only dials out, and a full node gets a warning. If that node's\n" +

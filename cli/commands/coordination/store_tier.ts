@@ -48,13 +48,13 @@ async function tiersInUse(client: AdminClient, store: string): Promise<StoreTier
   }
 }
 
-/** Returns the tiers in which a store has keys or is open: on the asked node, or else on any. */
+/** Returns the tiers in which a store has keys on the asked node, or is open on any. */
 export async function findTiers(client: AdminClient, store: string): Promise<StoreTier[]> {
   const latent = await exists(client, "latent", store);
   if (latent === undefined) return ["primary"];
   const known = { primary: await exists(client, "primary", store), latent };
-  const found = tiers.filter((it) => known[it]);
-  return found.length > 0 ? found : await unlessMissing(tiersInUse(client, store), []);
+  const inUse = await unlessMissing(tiersInUse(client, store), []);
+  return tiers.filter((it) => known[it] || inUse.includes(it));
 }
 
 /** Returns the error that asks for a store's tier. */

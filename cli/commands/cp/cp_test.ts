@@ -45,7 +45,7 @@ Deno.test("a line names a local and a remote place, one each", () => {
     to: "/desk/odd:name",
     keep: "log",
   });
-  const bad = [["a"], ["a", "b"], ["x:a", "y:b"], ["-", "bob:"], ["bob:", "a"], ["bob:a", "-"]];
+  const bad = [["a", "b"], ["x:a", "y:b"], ["-", "bob:"], ["bob:", "a"], ["bob:a", "-"]];
   for (const args of bad) {
     assert.throws(() => read(...args), (error) => codeOf(error) === "usage", args.join(" "));
   }

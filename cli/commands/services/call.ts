@@ -5,6 +5,7 @@ import {
   parseDuration,
   parseJsonInput,
   readLineBatches,
+  type ServiceListing,
   type TextLine,
   textOf,
 } from "../../../core/mod.ts";
@@ -22,7 +23,7 @@ const options = {
     type: "string",
     short: "t",
     value: "2s",
-    description: "The call's timeout; for a stream, until its first item. Default: 5s.",
+    description: "The call's timeout; for a stream, until its first item. Default: the method's.",
   },
   priority: {
     type: "string",
@@ -189,7 +190,7 @@ export const call: Command = defineCommand({
     if (match === null) {
       throw new MycnetError("usage", "name the method: mycnet call <service>/<method>");
     }
-    const timeoutMs = timeout === undefined ? defaultTimeoutMs : timeoutOf(timeout);
+    const givenMs = timeout === undefined ? undefined : timeoutOf(timeout);
     const headers = headersOf(context);
     if (upload && given[0] === "-") {
       throw new MycnetError("usage", "standard input cannot be both the input and the upload");
@@ -199,6 +200,7 @@ export const call: Command = defineCommand({
     const body = upload ? ReadableStream.from(uploadLines(io, input, failed)) : input;
     const calling = { ...context, signal: AbortSignal.any([context.signal, failed.signal]) };
     const client = await AdminClient.open(calling);
+    const timeoutMs = givenMs ?? await methodTimeoutMs(client, match[1], match[2]);
     const response = await client.request("POST /services/:service/:method", {
       params: { service: match[1], method: match[2] },
       query: { key },
@@ -216,6 +218,18 @@ export const call: Command = defineCommand({
     return exitCodes.ok;
   },
 });
+
+/** The call itself reports a service that is missing, so this falls back to the default. */
+async function methodTimeoutMs(
+  client: AdminClient,
+  service: string,
+  name: string,
+): Promise<number> {
+  const listing = await client.call("GET /services/:service", { params: { service } })
+    .catch(() => undefined);
+  const { methods = [] } = (listing as ServiceListing | undefined)?.service ?? {};
+  return methods.find((it) => it.name === name)?.timeoutMs ?? defaultTimeoutMs;
+}
 
 /** Quotes a key for the `Idempotency-Key` header, which allows only printable ASCII. */
 function quoted(key: string | undefined): string | undefined {

@@ -75,6 +75,7 @@ export function startServer(
   contribute(holders, {
     holdings: () => [],
     isBusy: () => hosting.attempts.hasAny(),
+    outcomes: () => Array.from(workers, (it) => it.outcomes),
     // While the node quiesces, its workers are held back (see `mustWait`). The returned function
     // lists the jobs that they still run.
     quiesce(signal, wait) {

@@ -100,3 +100,13 @@ browserTest("a search covers what the page shows as selected", async (browser) =
   await page.locator("th", { hasText: "node-1 ·" }).waitFor({ state: "detached" });
   await shows(page, "node-2 ·", "th");
 });
+
+browserTest("the log search finds a whole pasted row", async (browser) => {
+  await using it = await application();
+  it.node.log.warn("Payment was declined");
+  const page = await it.open(browser, "logs");
+  const row = await page.locator("tbody tr", { hasText: "Payment was declined" }).innerText();
+  const answer = page.waitForResponse(/search=/);
+  await page.getByRole("searchbox").fill(row.replaceAll("\n", " "));
+  assert.match(await (await answer).text(), /Payment was declined/);
+});

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
 import { z } from "zod";
-import { defineQueue, defineService } from "../../../mod.ts";
+import { defineQueue, defineService, serviceError } from "../../../mod.ts";
 import { browserTest } from "../../harness/chromium.ts";
 import { go, press, shows, visit } from "./browser.ts";
 import { lab, serveOrders } from "./fixture.ts";
@@ -119,4 +119,26 @@ browserTest("a form delivers what was typed, once, also if an answer is lost", a
   await press(other, "Call");
   await shows(other, "200 OK");
   assert.equal(requests.filter((url) => url.endsWith("/orders/place")).length, 2);
+});
+
+browserTest("a call runs again after a declared error that asks for a retry", async (browser) => {
+  await using it = await application();
+  const desk = defineService("desk", {
+    version: 1,
+    methods: { file: { input: z.object({}), output: z.string() } },
+    errors: { busy: z.object({}) },
+    httpStatuses: { busy: 429 },
+  });
+  let calls = 0;
+  it.node.serve(desk, {
+    file() {
+      if (++calls === 1) throw serviceError(desk, "busy", {});
+      return "filed at last";
+    },
+  });
+  const page = await it.open(browser, "services/desk?method=file");
+  await press(page, "Call");
+  await page.getByText("429").first().waitFor();
+  await page.getByRole("button", { name: "Call", exact: true }).evaluate((it) => it.click());
+  await page.getByText("filed at last").waitFor();
 });

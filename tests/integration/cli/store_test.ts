@@ -222,3 +222,11 @@ engineTest("a command asks for the tier of a store that has none, or both", asyn
   assert.match((await mycnet("store", "delete", "fleet", "origin")).err, /both a primary and/);
   assert.match((await mycnet("store", "list", "fleet", "--primary", "--latent")).err, /not both/);
 });
+
+engineTest("a stray primary key does not hide another node's latent store", async (lab) => {
+  const { nodes, mycnet } = lab;
+  await mycnet("store", "set", "fleet", "edge", '"blue"', "--primary");
+  nodes[1].store("fleet", z.string(), { tier: "latent" });
+  const set = () => mycnet("store", "set", "fleet", "edge", '"green"');
+  await waitFor("the question", async () => /both a primary and/.test((await set()).err));
+});

@@ -1,7 +1,7 @@
 /** A rolling restart deploys code that starts well, and then fails its calls. */
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineService, type Node } from "../../../mod.ts";
+import { defineQueue, defineService, type Node } from "../../../mod.ts";
 import { isServing } from "../../../plugins/shared/node/readiness.ts";
 import { nodeControl } from "../../../core/mod.ts";
 import type { Simulation } from "../../../simulation.ts";
@@ -42,7 +42,7 @@ scenario("a deploy stops at the first node whose new code throws", once, async (
   const { workers: [first], deploy, starts } = await start(sim, ["w1", "w2", "w3"]);
   await assert.rejects(deploy(throws), {
     code: "aborted",
-    message: /"w1" has failed \d+ of \d+ calls of "edge\/origin" .* the old code 0%/,
+    message: /"w1" has failed \d+ of \d+ calls of "edge\/origin" .* the old code fails 0%/,
     remedy: /--only w1,w2,w3$/,
   });
   assert.deepEqual(starts(), [2, 1, 1]);
@@ -82,6 +82,27 @@ scenario("a sole server answers a short keyed call while it waits", once, async 
   await sim.run(3000);
   await hub.client(edge).origin(undefined, { idempotencyKey: "payment-1" });
   await Promise.all([long, restart]);
+});
+
+extendedScenario("a deploy stops at failing jobs, but not at one bad job", once, async (sim) => {
+  const mails = defineQueue("mails", { version: 1, input: z.boolean(), attempts: 100 });
+  const { value: hub } = await startSupervised(sim, "hub", "sclerotia");
+  const only = ["w1", "w2", "w3"];
+  let code: () => void = works;
+  const program = (node: Node): void => {
+    const own = code;
+    node.work(mails, (isBad) => isBad ? throws() : own());
+  };
+  const workers = [];
+  for (const id of only) workers.push(await startSupervised(sim, id, "rhizomorph", program));
+  await hub.queue(mails).add(true);
+  await hub.cluster.rollingRestart({ only });
+
+  setInterval(() => hub.queue(mails).add(false).catch(() => {}), 200);
+  await sim.run(5000);
+  code = throws;
+  await assert.rejects(hub.cluster.rollingRestart({ only }), { message: /"mails\/jobs"/ });
+  assert.deepEqual(workers.map((it) => it.incarnation), [3, 2, 2]);
 });
 
 extendedScenario("a sole server is compared with its own past", once, async (sim) => {

@@ -16,7 +16,7 @@ const ada = { affinity: "ada" };
 async function start(sim: Simulation, failover) {
   const plugins = { static: { seeds: ["a:7000", "b:7000"] }, consistent_hash: {} };
   const running = { a: 0, b: 0 };
-  const seen = { overlaps: 0 };
+  const seen = { overlaps: 0, sick: "" };
   for (const id of ["a", "b"]) {
     await sim.node(id, async (host, context) => {
       const node = await simulatedNode({ plugins })(host, context);
@@ -28,7 +28,7 @@ async function start(sim: Simulation, failover) {
           running[id]--;
           return id;
         },
-      });
+      }, { check: () => assert.notEqual(id, seen.sick) });
       return node;
     });
   }
@@ -87,3 +87,10 @@ for (const [name, end] of Object.entries(endings)) {
     assert.ok(performance.now() - movedMs < 1000);
   });
 }
+
+scenario("with wait, a key leaves a node whose check fails", options, async (sim) => {
+  const { client, seen, home } = await start(sim, { wait: "2s" });
+  seen.sick = home;
+  await sim.run(60_000);
+  assert.notEqual(await client.work(0, ada), home);
+});

@@ -25,6 +25,7 @@ import {
   backOff,
   Condition,
   MycnetError,
+  type NodeReport,
   parseDuration,
   type QueueDefinition,
   raceTimeout,
@@ -104,6 +105,7 @@ export class Worker {
   readonly #starts: JobStarts;
   readonly #lease: Lease;
   readonly #mustWait: () => boolean;
+  readonly #outcomes = { calls: 0, failures: 0, isFailing: false };
   /** True while the worker takes no jobs because of `mustWait`. */
   #isPaused = false;
   /** The number of the latest request that was answered. */
@@ -137,6 +139,7 @@ export class Worker {
     const ended = (run: JobRun): void => {
       // The report of a late success may follow an earlier one, after which the run was dropped.
       if (run.isOverdue) this.#runs.set(run.job.token, run);
+      this.#count(run);
       this.#hasNewOutcome = true;
       this.#sendSoon();
     };
@@ -164,6 +167,24 @@ export class Worker {
   /** The name of its queue. */
   get queue(): string {
     return this.#owner.definition.name;
+  }
+
+  /** See `Holder.outcomes`. */
+  get outcomes(): NonNullable<NodeReport["methods"]>[number] {
+    return { name: `${this.queue}/jobs`, active: this.#runningJobs, ...this.#outcomes };
+  }
+
+  /** Counts only first attempts, so that the retries of one bad job stop no deploy. */
+  #count({ job, outcome }: JobRun): void {
+    const { kind } = outcome!;
+    const isPutOff = "later" in outcome! && outcome.later !== undefined;
+    if (
+      job.attempts > 1 || isPutOff || !["completed", "failed", "fatal", "timeout"].includes(kind)
+    ) return;
+    const counts = this.#outcomes;
+    counts.isFailing = kind === "failed" || kind === "timeout";
+    counts.calls++;
+    if (counts.isFailing) counts.failures++;
   }
 
   get runningWork(): RunningWork {

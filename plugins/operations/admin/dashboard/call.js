@@ -84,7 +84,8 @@ async function postOnce(url, init) {
   const text = await response.clone().text(); // The answer may still break off.
   const problem = response.ok ? {} : JSON.parse(text);
   const cannotKeepKeys = problem.code === "plugin_missing" && problem.mayHaveRun === false;
-  if (cannotKeepKeys || !isTransient(response.status)) settle();
+  // The key holds a declared error, whatever its status.
+  if (cannotKeepKeys || problem.code === "application" || !isTransient(response.status)) settle();
   return cannotKeepKeys ? await fetch(url, init) : response;
 }
 

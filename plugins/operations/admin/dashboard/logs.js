@@ -27,6 +27,8 @@ const nodeRefreshMs = 700;
 const maxLines = 500;
 /** The longest search that a node accepts. A longer pasted line is found by its start. */
 const maxSearchLength = 255;
+/** The time and the node of a pasted row, which are not in the text that nodes search. */
+const rowStart = /^.*?\d:\d\d:\d\d.*? (?=(debug|info|warn|error) )/;
 const levelTones = { debug: "idle", info: "info", warn: "degraded", error: "unhealthy" };
 
 /** @param {LogLine} line */
@@ -46,7 +48,8 @@ function messageCell({ message, fields }) {
  */
 export function logTable(filter) {
   const node = filter.node ?? (chosen("node") || undefined);
-  const search = searchWords().join(" ").slice(0, maxSearchLength) || undefined;
+  const search = searchWords().join(" ").replace(rowStart, "").slice(0, maxSearchLength) ||
+    undefined;
   const query = { ...filter, node, search, tail: maxLines };
   const answer = read(
     "GET /api/v1/cluster/logs",

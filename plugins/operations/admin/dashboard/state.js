@@ -340,7 +340,7 @@ async function signIn(code) {
     await untilAnswered(() => send("POST /api/v1/session", {}, { "mycnet-code": code }));
   } catch (error) {
     update({ refusal: messageOf(error) });
-    return earlier;
+    return await untilAnswered(getSession); // An attempt whose answer was lost may have used the code.
   }
   tabs.postMessage("signed in");
   const session = await untilAnswered(getSession);

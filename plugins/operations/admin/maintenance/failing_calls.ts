@@ -4,7 +4,12 @@
  * Failures alone prove nothing: a database may be down, and the deploy may be its repair. So both
  * sides are counted over the same period, which begins just before the node restarts.
  */
-import { controlMethod, type MethodStatistics, type NodeReport } from "../../../../core/mod.ts";
+import {
+  controlMethod,
+  type Holder,
+  type MethodStatistics,
+  type NodeReport,
+} from "../../../../core/mod.ts";
 import { failureCodes } from "../../../shared/calls/failed_calls.ts";
 
 /** The start of the names of the runtime's own services, which no deploy changes or retires. */
@@ -21,16 +26,21 @@ const maxChance = 0.01;
 type MethodCounts = NonNullable<NodeReport["methods"]>[number];
 
 /** Returns the `methods` of a node's report. Those with the most failures come first. */
-export function countCalls(statistics: readonly MethodStatistics[]): MethodCounts[] | undefined {
-  const counts = statistics
-    .filter((it) => it.calls > 0 && isOfApplication(it.service) && it.method !== controlMethod)
+export function countCalls(
+  statistics: readonly MethodStatistics[],
+  holders: Iterable<Holder>,
+): MethodCounts[] | undefined {
+  const ofMethods = statistics
+    .filter((it) => isOfApplication(it.service) && it.method !== controlMethod)
     .map(({ service, method, calls, active, errors, failuresInARow }) => ({
       name: `${service}/${method}`,
       calls,
       active,
       failures: sum(failureCodes.map((code) => errors[code] ?? 0)),
       isFailing: failuresInARow !== undefined,
-    }))
+    }));
+  const counts = [...ofMethods, ...[...holders].flatMap((it) => it.outcomes?.() ?? [])]
+    .filter((it) => it.calls > 0)
     .sort((a, b) => b.failures - a.failures);
   return counts.length === 0 ? undefined : counts.slice(0, maxMethods);
 }
@@ -40,15 +50,17 @@ export function failsCalls({ methods = [] }: NodeReport): boolean {
   return methods.some((it) => it.failures >= minFailures && it.failures > it.calls / 2);
 }
 
-/** Returns the names of a node's services and session types, without the runtime's. */
-export function applicationServices({ services }: NodeReport): string[] {
-  return services.filter(isOfApplication);
+/** Returns the names of a node's services, session types and queues, without the runtime's. */
+export function applicationServices({ services, methods = [] }: NodeReport): string[] {
+  const withCalls = methods.map((it) => it.name.split("/")[0]);
+  return [...new Set([...services, ...withCalls])].filter(isOfApplication);
 }
 
 /** Chooses the nodes to compare a node with. The last of `old` keep their code the longest. */
 export function chooseOldServers(node: NodeReport, old: readonly NodeReport[]): string[] {
+  const served = new Map(old.map((it) => [it, new Set(applicationServices(it))]));
   const servers = applicationServices(node).flatMap((service) =>
-    old.filter((it) => it.services.includes(service)).slice(-maxOldServers)
+    old.filter((it) => served.get(it)!.has(service)).slice(-maxOldServers)
   );
   return [...new Set(servers.map((it) => it.id))];
 }
@@ -85,7 +97,7 @@ export function findRegression(
     const mayRecover = 1 - failures / (calls + active) >= leastSuccess;
     found.push({
       description: `"${node.id}" has failed ${failures} of ${calls} calls of "${name}" since its ` +
-        `restart, and the old code ${Math.round(100 * oldShare)}%`,
+        `restart, while the old code fails ${Math.round(100 * oldShare)}% of them`,
       isCertain: !mayRecover && failures >= minFailures && oldShare ** failures < maxChance,
     });
   }

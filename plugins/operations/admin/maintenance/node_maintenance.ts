@@ -364,7 +364,7 @@ export class NodeMaintenance implements Maintenance {
       onlyBreaksCallers: onlyBreaksCallers || undefined,
       services: names,
       calls: services.called,
-      methods: countCalls(services.statistics?.() ?? []),
+      methods: countCalls(services.statistics?.() ?? [], this.#deps.holders),
       ...this.#deps.departures.latest?.report,
     };
     return defined({

@@ -397,7 +397,7 @@ export class RollingRestart {
           `version. Then continue with: ${this.#command(plan)}`,
       });
     }
-    const watched = new Set(this.#canaries.flatMap((it) => it.node.services));
+    const watched = new Set(this.#canaries.flatMap((it) => applicationServices(it.node)));
     if (applicationServices(latest.node).some((it) => !watched.has(it))) {
       this.#canaries.push(latest);
     }
