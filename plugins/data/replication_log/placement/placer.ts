@@ -14,6 +14,9 @@
  * Planning also has local effects: it sets the public flags, which describe the last step, and it
  * may start this node's term.
  *
+ * A failover therefore takes two steps. `#planAsBackup` writes a record that names this node as the
+ * primary, with a higher epoch. Once that is stored, `#startTermOrPlan` begins the term.
+ *
  * The record's flags:
  * - `unused`: the shard is new, and has not answered yet (first_backups.ts).
  * - `unverified`: its primary has restarted, and waits to compare logs with a member (verifier.ts).

@@ -10,6 +10,9 @@
  * A task that ends wakes the loop. When no task is in flight or due, the run leaves the state
  * `running`, and its shard drops it from memory.
  *
+ * A wait for a signal is a task too. It is due when the inbox has such a signal, or at its timeout
+ * (schedule.ts), and ends with the signal's value or without one.
+ *
  * When the body ends or the run is cancelled, the run gets an `ending`. It then waits for the tasks
  * that it still needs, and after a failure or a cancellation undoes its steps in reverse order. The
  * ending is then _settled_, and `#finish` stores the final state.
