@@ -43,7 +43,7 @@ interface Reference {
 }
 
 /** The relative links of a Markdown file. */
-function linksOf({ path, text }: SourceFile): Reference[] {
+export function linksOf({ path, text }: SourceFile): Reference[] {
   if (!path.endsWith(".md")) return [];
   const prose = without(without(text, codeBlock), codeSpan);
   return [...prose.matchAll(linkTarget)].filter(([link]) => !urlScheme.test(link)).map((match) => {
