@@ -2,11 +2,6 @@
 import { defineWorkflow, type WorkflowRun } from "@mycnet/runtime";
 import { z } from "zod";
 
-export const reindex = defineWorkflow("reindex", {
-  version: 1,
-  input: z.string(),
-  signals: { edit: z.null() },
-});
 export const chat = defineWorkflow("chat", {
   version: 1,
   input: z.string(),
@@ -15,5 +10,4 @@ export const chat = defineWorkflow("chat", {
 });
 export declare const run: WorkflowRun<typeof chat>;
 export declare const prompt: string;
-export declare function index(page: string): Promise<void>;
 export declare function askModel(prompt: string, signal: AbortSignal): AsyncIterable<string>;
