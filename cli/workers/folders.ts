@@ -70,11 +70,19 @@ export async function prepareWorkers(
   const workers: LocalWorker[] = [];
   for (const [number, offset] of offsets) {
     const worker = workerOf(number, offset);
-    if (!worker.isSurplus) await Deno.remove(leftPath(worker.stateDir)).catch(ignoreNotFound);
+    if (!worker.isSurplus) await bringBack(worker, node.stateDir);
     else if (!await isMember(worker)) continue;
     workers.push(worker);
   }
   return workers.sort((a, b) => a.number - b.number);
+}
+
+/** Readies a worker that has left. The gossip key may have been rotated while it was away. */
+async function bringBack({ stateDir }: LocalWorker, nodeDir: string): Promise<void> {
+  if (await readTextIfExists(leftPath(stateDir)) === undefined) return;
+  await Deno.copyFile(clusterPaths(nodeDir).gossipKeyring, clusterPaths(stateDir).gossipKeyring)
+    .catch(ignoreNotFound);
+  await Deno.remove(leftPath(stateDir));
 }
 
 /** True if a worker has joined, and has not left since. */

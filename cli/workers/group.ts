@@ -91,13 +91,15 @@ async function planGroup(context: Context, given: string): Promise<Plan> {
   }
   const limit = options["memory-limit"] ?? Object(Object(file?.value).node).memoryLimit;
   const availableBytes = Math.min(process.constrainedMemory() || Infinity, totalmem());
-  const memory = memoryShare(count + 1, limit, availableBytes, (name) => io.env(name));
+  const shareOf = (processes: number): MemoryShare =>
+    memoryShare(processes, limit, availableBytes, (name) => io.env(name));
+  shareOf(count + 1); // Refuses too many workers before their folders are made.
   const ports = new GroupPorts(file?.value, options);
   const workers = await prepareWorkers(node, count, ports);
   for (const worker of node.type === "sclerotia" ? [] : workers) {
     if (await needsKeys(worker, runtime.host.wallTime())) givenToken(io, worker);
   }
-  return { node, workers, ports, memory };
+  return { node, workers, ports, memory: shareOf(workers.length + 1) }; // Surplus ones run too.
 }
 
 /** Repeats an operation until it succeeds or the group stops, and prints each new error. */
@@ -234,9 +236,9 @@ export async function runGroup(
     group.stopNode(reason);
   };
   void passRequestsOn();
-  // If the node has only left, its workers go on, since they may hold data.
-  const hasFailed = await nodeEnded.then((code) => code !== exitCodes.ok, () => true);
-  if (hasFailed && !stopping.signal.aborted) requests.request("the failure of the node");
+  // A process manager restarts the group only once this process has ended.
+  await nodeEnded.catch(() => {});
+  if (!stopping.signal.aborted) requests.request("the end of the node");
   await workersEnded;
   return await nodeEnded;
 }

@@ -24,6 +24,8 @@ class ErrorEvent extends Event {
 
 const target = new EventTarget();
 let isForwarding = false;
+/** The versions of `process.emit` that dispatch the events. */
+const wrappers = new WeakSet<Emit>();
 /** The listeners of `error`, the newest last. */
 const errorListeners: Listener[] = [];
 let unguardedNextTick = process.nextTick;
@@ -57,13 +59,23 @@ Reflect.defineProperty(globalThis, Symbol.for("mycnet.globalEvents"), { value: g
  */
 function forwardProcessEvents(): void {
   isForwarding = true;
-  const emit = process.emit as Emit;
-  const forward: Emit = function (name, ...args) {
+  let emit = forwarding(process.emit as Emit);
+  // Libraries such as signal-exit assign `process.emit`, and later put back one that they have saved.
+  Object.defineProperty(process, "emit", {
+    configurable: true,
+    get: () => emit,
+    set: (next: Emit) => emit = wrappers.has(next) ? next : forwarding(next),
+  });
+}
+
+function forwarding(emit: Emit): Emit {
+  const wrapper: Emit = function (name, ...args) {
     const event = eventOf(name, args);
     if (event !== undefined && !globalEvents.dispatchEvent(event)) return true;
     return emit.call(this, name, ...args);
   };
-  process.emit = forward as typeof process.emit;
+  wrappers.add(wrapper);
+  return wrapper;
 }
 
 function eventOf(name: string | symbol, [first, second]: unknown[]): Event | undefined {

@@ -267,8 +267,8 @@ function sinkOf({ io, options: given }: CommandContext<typeof options>, sink: Lo
 }
 
 /**
- * Resolves at the second request to stop. A process of `--workers` ignores that, because systemd
- * signals it as well as its parent does. The parent kills it if need be.
+ * Resolves at the second request to stop. A process of `--workers` takes one more, because systemd
+ * signals it as well as its parent does.
  */
 async function secondRequest(
   io: CliIo,
@@ -276,7 +276,8 @@ async function secondRequest(
   requests: StopRequests,
 ): Promise<undefined> {
   await first;
-  await (numberInGroup(io) === undefined ? requests.next() : new Promise(() => {}));
+  if (numberInGroup(io) !== undefined) await requests.next();
+  await requests.next();
 }
 
 function abortedBy(request: Promise<unknown>): AbortSignal {

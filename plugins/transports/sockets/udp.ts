@@ -183,7 +183,8 @@ export async function bindNode(hostname: string, port: number): Promise<UdpBacke
   const ended = Promise.withResolvers<void>();
   await new Promise<void>((resolve, reject) => {
     socket.once("error", reject);
-    socket.bind(port, hostname, () => {
+    // Under node:cluster, the processes would otherwise share one socket.
+    socket.bind({ port, address: hostname, exclusive: true }, () => {
       socket.off("error", reject);
       resolve();
     });

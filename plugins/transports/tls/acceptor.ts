@@ -92,7 +92,7 @@ export class TcpAcceptor implements AsyncDisposable {
     const server = createServer({ noDelay: true }, (socket) => this.#arrived(socket));
     return new Promise((resolve, reject) => {
       server.once("error", reject);
-      server.listen(this.#bound, () => {
+      server.listen({ ...this.#bound, exclusive: true }, () => {
         server.off("error", reject);
         // For runtimes that do report accept errors.
         server.on("error", (error) => void this.#options.reception.failed(error));

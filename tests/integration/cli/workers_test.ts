@@ -76,7 +76,8 @@ Deno.test("a node runs workers beside it", async (t) => {
     "with a lower count, the surplus worker hands over its data and leaves",
     async () => {
       await using smaller = startGroup(cwd, "app.ts --workers 1");
-      assert.deepEqual((await startOf(smaller, "a-w1")).addresses, first.addresses);
+      const { addresses, memoryLimitBytes } = await startOf(smaller, "a-w1");
+      assert.deepEqual([addresses, memoryLimitBytes], [first.addresses, first.memoryLimitBytes]);
       await waitFor("the leave", () => existsSync(`${cwd}/.mycnet/workers/a-w2/left`));
       const { id, reason } = await smaller.event("stopped");
       assert.deepEqual([id, reason], ["a-w2", "left"]);
@@ -84,9 +85,22 @@ Deno.test("a node runs workers beside it", async (t) => {
       for (const key of "abcdefgh") {
         await client.table(notes).update(key, { text: "changed" }, { timeout });
       }
+      const [oldKey] = /^\S{44}/m.exec(await mycnet(cwd, "keyring list"))!;
+      const newKey = new Uint8Array(32).fill(5).toBase64();
+      for (const step of [`install ${newKey}`, `use ${newKey}`, `remove ${oldKey}`]) {
+        await mycnet(cwd, `keyring ${step}`);
+      }
       assert.equal((await smaller.stop()).code, 0, smaller.stderr.join("\n"));
     },
   );
+
+  await t.step("a worker returns after a new gossip key, and all end with the node", async () => {
+    await using larger = startGroup(cwd, "app.ts --workers 2");
+    const [{ pid }] = await Promise.all(ids.map((id) => startOf(larger, id)));
+    await waitFor("its gossip", () => mycnet(cwd, "members"), (it) => /a-w2.*alive/.test(it));
+    Deno.kill(pid, "SIGTERM");
+    assert.equal((await larger.ended()).code, 0, larger.stderr.join("\n"));
+  });
 });
 
 Deno.test("what no retry would solve is refused before anything starts", async () => {

@@ -54,6 +54,8 @@ test("a transaction commits in a table of the full nodes", async () => {
 
 test("a transaction whose unawaited function fails is aborted", async () => {
   using rejections = catchRejections();
+  // As signal-exit does, which restores the function that it found when it was imported.
+  process.emit = Object.getPrototypeOf(process).emit;
   const transaction = node.transaction((tx) => {
     ["half"].forEach(async (key) => {
       await tx.table(accounts).insert(key, { balance: 1 });
