@@ -30,6 +30,8 @@ export function loginsWith(rule: { readonly expireAfter?: string }) {
   return defineTable("login", { shards: 1, state: z.object({ user: z.string() }), ...rule });
 }
 
+export const flashes = defineTable("flash", { shards: 1, state: z.object({}), expireAfter: "1s" });
+
 /** A queue whose stored job lists the fields that its adder declares. */
 export function lettersWith<Input extends z.ZodType>(input: Input) {
   return defineQueue("letters", { version: 1, input, output: z.string() });

@@ -5,6 +5,7 @@ import { waitFor } from "../../harness/wait.ts";
 import { startNode } from "./fixture_node.ts";
 import {
   deliveryOf,
+  flashes,
   hostKeyed,
   letter,
   lettersWith,
@@ -47,7 +48,7 @@ async function finishJob(node: Node): Promise<string> {
 await readEach(async (folder, backup) => {
   await using node = await startNode(folder, "a");
   await hostKeyed(node, "reader", [1, 2]);
-  await node.host(logins).whenReady();
+  for (const table of [logins, flashes]) await node.host(table).whenReady();
   if (backup !== undefined) await node.get(backups).restore(() => [Deno.readFileSync(backup)]);
   const { items } = await node.table(tasks).index("byOwner", { owner: "ada" }).page(wait);
   return {

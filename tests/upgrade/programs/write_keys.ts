@@ -9,6 +9,7 @@ import { setClock, startNode, writtenAt } from "./fixture_node.ts";
 import {
   courier,
   deliveryOf,
+  flashes,
   hostKeyed,
   letter,
   lettersWith,
@@ -37,6 +38,10 @@ const node = await startNode(folder, "a");
 await hostKeyed(node, "writer", [1]);
 const logins = loginsWith({ expireAfter: "30m" });
 await node.host(logins).whenReady();
+// A rule is stored once the node trusts its clock, as is shown by the later rule of another table.
+await node.host(flashes).whenReady();
+await node.table(flashes).put("one", {});
+await waitFor("an expiry", async () => await node.table(flashes).count() === 0);
 await node.queue(lettersWith(letter)).add({ text: "hello", stamp: 2 }, { id: longId, key: longId });
 await node.workflow(deliveryOf(1), longId).start({ parcels: 1 });
 const newer = await node.workflow(deliveryOf(2), "newer").start({});

@@ -22,7 +22,7 @@ import {
   sessionOfRow,
   type SessionRecord,
 } from "@mycnet/protocols/sessions";
-import { errorFields } from "../../../../core/mod.ts";
+import { errorFields, notOwner } from "../../../../core/mod.ts";
 import type { PrimaryBase } from "../../shards/primary/primary.ts";
 import { deletionOf, type LiveRow, recordRows } from "../../shards/rows/row_order.ts";
 import { BackgroundTask } from "../../shards/term/background_task.ts";
@@ -56,6 +56,8 @@ export class ShardExpiry implements TermPart {
   readonly #hosts: HostRules;
   readonly #task: BackgroundTask;
   #recorded: RecordedRule | undefined;
+  /** True while the rule cannot be recorded, because this host's clock is yet to be compared. */
+  #awaitsClock = false;
 
   constructor(primary: PrimaryBase<SessionType>, hosts: HostRules) {
     const { type, term } = primary;
@@ -86,11 +88,16 @@ export class ShardExpiry implements TermPart {
 
   /**
    * True if a session has expired and awaits its deletion. No call may see it, or extend its life.
+   * @throws a retryable error if that depends on a clock which is yet to be compared with others.
    */
   isOver(record: SessionRecord | undefined): boolean {
-    const { type } = this.#primary;
+    const { type, term } = this.#primary;
     if (record === undefined || !type.expires) return false;
-    return this.lifetime.deletionOf(record) <= type.host.wallTime() && this.mayDelete;
+    if (this.lifetime.deletionOf(record) > type.host.wallTime()) return false;
+    if (!type.isTimeKnown() || (this.#awaitsClock && this.#recorded === undefined)) {
+      throw notOwner(`the host of ${type.name} has not compared its clock yet`, false);
+    }
+    return this.#recorded !== undefined && term.isActive;
   }
 
   /** Deletes a session that is over. The caller holds its lock. @throws as `Term.append`. */
@@ -166,8 +173,9 @@ export class ShardExpiry implements TermPart {
     const wasTimeKnown = type.isTimeKnown();
     const declared = await this.#hosts.read();
     if (!term.isActive) return;
-    if (wasTimeKnown || type.isTimeKnown()) this.#recordDeclared(declared);
-    else this.#task.wake(retryMs);
+    this.#awaitsClock = !wasTimeKnown && !type.isTimeKnown();
+    if (this.#awaitsClock) this.#task.wake(retryMs);
+    else this.#recordDeclared(declared);
   }
 
   /** Records a first rule, or a shorter one once no host declares a longer one than this host. */
