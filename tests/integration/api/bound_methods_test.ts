@@ -65,7 +65,7 @@ const shown = <T extends object>(value: T, names: Record<keyof T, true>) =>
   Object.fromEntries(Object.keys(names).map((key) => [key, Reflect.get(value, key)]));
 
 /** Parts of the runtime that no type shows, and what is looked at by itself. */
-const notShown = new Set(["constructor", "membership", "measures", "tag"]);
+const notShown = new Set(["constructor", "membership", "measures", "quiescing", "tag"]);
 
 const sourceOf = (it: unknown) => Function.prototype.toString.call(it);
 const isBuiltIn = (it: unknown) => sourceOf(it).includes("[native code]");
