@@ -33,6 +33,7 @@ const options = {
 
 type Context = CommandContext<typeof options>;
 
+const priorities = ["critical", "high", "normal", "low"];
 /** The endpoint's size limit for a request, in bytes. */
 const maxInputBytes = 1024 * 1024;
 
@@ -129,7 +130,7 @@ async function add(context: Context, json: string): Promise<void> {
     : checkJson(json, "the job's input");
   const added = await ask(context, "POST /api/v1/queues/:queue/add", {
     params: paramsOf(context),
-    query: { id, key, delay, priority, replace },
+    query: { id, key, delay, priority: oneOf(priority, priorities, "--priority"), replace },
     rawBody: body,
   });
   if (out.json) return out.value(added);
