@@ -104,7 +104,8 @@ export function simulatedNode(
     "admin": false,
     "http-gateway": false,
   };
-  const isStoreLeftOut = options.defaults === false && !decides;
+  const isStoreLeftOut = !decides &&
+    (options.defaults === false || options.plugins?.file !== undefined);
   const store: PluginsConfig = isStoreLeftOut || choosesPlugin(options.plugins?.file)
     ? {}
     : { file: {} };

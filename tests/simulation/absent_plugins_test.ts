@@ -57,7 +57,7 @@ scenario("a peer that starts to gossip on an open link catches up", once, async 
 });
 
 scenario("Raft without a store is degraded until other nodes form a group", once, async (sim) => {
-  const plugins = { raft: { bootstrap: true } };
+  const plugins = { raft: { bootstrap: true }, file: false };
   const { value } = await start(sim, "diskless", "sclerotia", [], { plugins });
   await sim.run(15_000);
   assert.match(value.health().reasons.join(), /has no store.*"file": \{\}/);

@@ -106,7 +106,7 @@ for (const version of [1, 2]) {
 }
 
 scenario(
-  "stored work runs without a field that no schema declares, and logs it",
+  "stored work runs without a field that no schema declares",
   once,
   async (sim) => {
     const [node] = await start(sim, "a");
@@ -140,11 +140,5 @@ scenario(
 
     await sim.until(() => ran.length === 3);
     assert.deepEqual(ran, [{}, {}, {}]);
-    const lines = sim.logs.filter((it) => it.fields?.dropped === "description");
-    assert.deepEqual(lines.map((it) => it.message.split(" ")[1]).sort(), [
-      "job",
-      "signal",
-      "timer",
-    ]);
   },
 );

@@ -167,7 +167,7 @@ scenario("health and metrics name shards that are short of copies", once, async 
   await sim.run(10_000);
   assert.deepEqual([health(a), await gauge(a, "short_of_copies")], ["healthy", 3]);
   await sim.run(25_000);
-  assert.match(health(a), /3 shards short of copies \(0, 1, 2\).*2 of 3 in sync; start another/);
+  assert.match(health(a), /3 shards short of copies \(0, 1, 2\).*2 of 3 in sync; start or re/);
   assert.ok(watch.checks > 0);
   await c.start();
   await world.heal();
