@@ -7,6 +7,9 @@ import { fileURLToPath } from "node:url";
 
 /** The benchmarks that the README quotes, by their files in bench/. */
 const quoted: readonly string[] = [
+  "comparison",
+  "multihoming",
+  "replication",
   "coordination",
   "session_keys",
   "mixed",

@@ -11,7 +11,7 @@ export type Bench = (options: BenchOptions) => Promise<Report>;
 export interface DefaultRun {
   /** How long it takes on two cores, rounded up. */
   readonly takesMinutes: 1 | 2 | 3 | 4 | 5;
-  /** Its own defaults. They are the options of its figures in docs/measured.md. */
+  /** Its own defaults. docs/measured.md names the options that differ from them. */
   readonly defaults?: Partial<BenchOptions>;
 }
 
