@@ -35,7 +35,8 @@ Deno.test("a rolling restart takes the processes in turn to the release that a l
 
 Deno.test("beside a worker, workers join with a token once, and return after they have left", async () => {
   await using folder = await tempFolder();
-  const [main, other] = [`${folder.path}/main`, `${folder.path}/other`];
+  const main = `${folder.path}/main`;
+  const other = `${folder.path}/other`;
   await writeProject(main, "127.0.0.45");
   await writeProject(other, "127.0.0.46");
   await mycnet(main, "init --id a");

@@ -97,7 +97,8 @@ test("an error of the program's own still ends its process", () => {
 
 test("an abort listener that throws does not end the process", async () => {
   const service = serviceOf("cancelled");
-  const [started, aborted] = [Promise.withResolvers(), Promise.withResolvers()];
+  const started = Promise.withResolvers();
+  const aborted = Promise.withResolvers();
   await using _served = node.serve(service, {
     async run(input, { signal }) {
       if (input === "again") return input;
@@ -145,7 +146,8 @@ test("a changed configuration file is applied", async () => {
 });
 
 test("discovery reaches a server with a private CA, and shows its own certificate", async (t) => {
-  const [cert, key] = [await readFile("own.pem"), await readFile("own.key")];
+  const cert = await readFile("own.pem");
+  const key = await readFile("own.key");
   const server = createServer({ cert, key, ca: cert, requestCert: true }, (request, response) => {
     request.resume();
     if (!request.url.includes("index=")) response.setHeader("x-consul-index", "1").end("[]");
